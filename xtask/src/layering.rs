@@ -41,6 +41,7 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
     (&["althing-state-machine", "althing-testbed"], &["althing-sim", "althing-replication"]),
     (&["althing-consensus", "althing-storage", "althing-tls"], &["althing-replication"]),
     (&["althing-replication"], &["althing-node"]),
+    (&["althing-macros"], &["althing-brokers", "althing-etcd-client", "althing-node"]),
     (&["althing-os"], &["althing-process"]),
     (&["althing-process"], &["althing-conformance", "althing-python"]),
     (&["althing-testbed"], &["althing-ring", "althing-sim"]),

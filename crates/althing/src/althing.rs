@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use althing_macros::compile_once;
+
 use crate::EngineUrl;
 use crate::client::{Client, check_weaknesses};
 use crate::engine::{Engine, Guarantees, Kind, Member, Resource};
@@ -57,6 +59,7 @@ impl Althing {
     ///
     /// # Panics
     /// If called outside a tokio runtime.
+    #[compile_once]
     pub async fn connect_with(mut url: EngineUrl) -> Result<Self, Error> {
         let whole_url = Some(Arc::new(url.clone()));
         let accepted = url.take_accepted().to_owned();
@@ -175,6 +178,7 @@ impl Althing {
     ///
     /// # Errors
     /// The engine has no queues, cannot list them, or fails the request.
+    #[compile_once]
     pub async fn list_queues(&self) -> Result<Vec<GroupName>, Error> {
         let queues = self.client.queues().await?;
         queues.guarantees().require(Feature::ListGroups)?;
@@ -185,6 +189,7 @@ impl Althing {
     ///
     /// # Errors
     /// See [`Self::list_queues`].
+    #[compile_once]
     pub async fn list_queue_groups(&self, queue: &str) -> Result<Vec<GroupName>, Error> {
         let queues = self.client.queues().await?;
         queues.guarantees().require(Feature::ListGroups)?;
@@ -202,6 +207,7 @@ impl Althing {
     /// # Errors
     /// The engine fails the request.
     #[cfg(feature = "jobs")]
+    #[compile_once]
     pub async fn list_jobs(&self) -> Result<Vec<(String, u64)>, Error> {
         crate::jobs::list(self).await
     }
@@ -211,6 +217,7 @@ impl Althing {
     /// # Errors
     /// See [`Kv::list_keys`].
     #[cfg(feature = "jobs")]
+    #[compile_once]
     pub async fn list_jobs_page(&self, page: &crate::Page) -> Result<Vec<(String, u64)>, Error> {
         crate::jobs::list_page(self, page).await
     }
@@ -226,6 +233,7 @@ impl Althing {
     /// # Errors
     /// The engine fails the request.
     #[cfg(feature = "schedules")]
+    #[compile_once]
     pub async fn list_schedules(&self) -> Result<Vec<crate::schedule::Status>, Error> {
         crate::schedule::list(self).await
     }
@@ -235,6 +243,7 @@ impl Althing {
     /// # Errors
     /// See [`Kv::list_keys`].
     #[cfg(feature = "schedules")]
+    #[compile_once]
     pub async fn list_schedules_page(
         &self,
         page: &crate::Page,
@@ -249,6 +258,7 @@ impl Althing {
     /// There is no such schedule, a process of a release without pauses runs it, or the engine
     /// fails the request.
     #[cfg(feature = "schedules")]
+    #[compile_once]
     pub async fn pause_schedule(&self, name: &str) -> Result<(), Error> {
         crate::schedule::pause(self, name).await
     }
@@ -258,6 +268,7 @@ impl Althing {
     /// # Errors
     /// There is no such schedule, or the engine fails the request.
     #[cfg(feature = "schedules")]
+    #[compile_once]
     pub async fn resume_schedule(&self, name: &str) -> Result<(), Error> {
         crate::schedule::resume(self, name).await
     }
@@ -268,6 +279,7 @@ impl Althing {
     /// # Errors
     /// No process runs the schedule. See also [`Self::pause_schedule`].
     #[cfg(feature = "schedules")]
+    #[compile_once]
     pub async fn trigger_schedule(&self, name: &str) -> Result<(), Error> {
         crate::schedule::trigger(self, name).await
     }
@@ -277,6 +289,7 @@ impl Althing {
     /// # Errors
     /// There is no such schedule, or the engine fails the request.
     #[cfg(feature = "schedules")]
+    #[compile_once]
     pub async fn delete_schedule(&self, name: &str) -> Result<(), Error> {
         crate::schedule::delete(self, name).await
     }
@@ -292,6 +305,7 @@ impl Althing {
     /// # Errors
     /// See [`Kv::list_keys`].
     #[cfg(feature = "share")]
+    #[compile_once]
     pub async fn list_shares(
         &self,
         page: &crate::Page,
@@ -327,6 +341,7 @@ impl Althing {
     ///
     /// # Errors
     /// The name is invalid, or the engine fails the request.
+    #[compile_once]
     pub async fn list_members(&self, kind: Kind, name: &str) -> Result<Vec<Member>, Error> {
         self.client.members(&Resource::new(kind, name)?).await
     }
@@ -343,6 +358,7 @@ impl Althing {
     /// Call this before the process exits; otherwise other clients may wait until the leases
     /// expire. It also waits for an embedded node to stop, unless a clone, primitive or guard of
     /// this connection still exists.
+    #[compile_once]
     pub async fn close(self) {
         self.client.sessions().close().await;
         let stopped = self.client.engine().stopped();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use althing_macros::compile_once;
 use futures_util::stream::{self, BoxStream};
 
 use crate::client::Client;
@@ -51,6 +52,7 @@ impl Kv {
     ///
     /// # Errors
     /// The engine fails the request.
+    #[compile_once]
     pub async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
         self.client.engine().list(prefix).await
     }
@@ -72,6 +74,7 @@ impl Kv {
     ///
     /// # Errors
     /// The prefix or the cursor has a control character, or the engine fails the request.
+    #[compile_once]
     pub async fn list_keys(&self, page: &Page) -> Result<Vec<ListedKey>, Error> {
         page.validate()?;
         self.client.engine().list_keys(page).await
@@ -200,6 +203,7 @@ impl KvWatch {
     ///
     /// # Errors
     /// The engine fails the request. The next call resumes from the same state.
+    #[compile_once]
     pub async fn changed(&mut self) -> Result<Vec<Change>, Error> {
         let engine = self.client.engine();
         loop {

@@ -27,6 +27,7 @@ use std::sync::Arc;
 
 use althing::health::{Report, Thresholds};
 use althing::{EngineUrl, Error};
+use althing_macros::compile_once;
 use futures_util::future::BoxFuture;
 
 use crate::access::Access;
@@ -103,6 +104,7 @@ impl Console {
     /// # Errors
     /// A setting is invalid, or the address is not free. An address beyond loopback needs a token,
     /// and TLS or a public `https://` URL.
+    #[compile_once]
     pub async fn bind(address: SocketAddr, settings: Settings) -> Result<Self, Error> {
         access::check_exposure(address, &settings)?;
         let servers = Arc::new(Servers::new(&settings).await?);
@@ -128,6 +130,7 @@ impl Console {
     ///
     /// # Errors
     /// See [`althing::Althing::connect`]. Each page tries again.
+    #[compile_once]
     pub async fn connect(&self) -> Result<&althing::Althing, Error> {
         cache::in_time(self.app.servers.althing()).await
     }
@@ -139,6 +142,7 @@ impl Console {
     }
 
     /// Responds to requests until it is cancelled.
+    #[compile_once]
     pub async fn serve(self) -> Infallible {
         self.listener.serve(self.app).await
     }

@@ -53,10 +53,12 @@ use std::sync::Arc;
 use althing_engine_api::EngineUrl;
 use althing_engine_api::engine::Engine;
 use althing_engine_api::{Error, ErrorKind, PasswordSource};
+use althing_macros::compile_once;
 
 pub use memory::private_memory;
 
 /// Connects to the engine that the URL's scheme selects.
+#[compile_once]
 pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     // Refuses a source that the engine would take for an unknown option.
     PasswordSource::take(&mut url.clone())?;

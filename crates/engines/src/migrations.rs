@@ -1,6 +1,7 @@
 //! The migrations of the tables and routines in a user's database. This module chooses the driver.
 
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use althing_macros::compile_once;
 
 pub use crate::sql::migrations::{Migration, Part, Series};
 use crate::sql::outbox::Dialect;
@@ -39,6 +40,7 @@ impl Series {
     ///
     /// # Errors
     /// The URL is invalid, or the database fails or denies a statement.
+    #[compile_once]
     pub async fn run(&self, url: &mut EngineUrl) -> Result<(), Error> {
         match self.dialect {
             #[cfg(feature = "postgres")]

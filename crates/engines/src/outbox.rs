@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use althing_macros::compile_once;
 
 #[doc(hidden)]
 pub use crate::sql::inbox::{FORGOTTEN_MAX, age_in_seconds};
@@ -17,6 +18,7 @@ impl Table {
     ///
     /// # Errors
     /// The URL is invalid, or names no SQL database.
+    #[compile_once]
     pub async fn open(mut url: EngineUrl) -> Result<Self, Error> {
         url.take_accepted();
         // These options concern the engine's own tables.

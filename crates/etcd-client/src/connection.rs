@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use althing_macros::compile_once;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Response, Status};
@@ -100,6 +101,7 @@ impl Connection {
 
     /// Handles an attempt that failed with `status`, or timed out if that is `None`. Returns `Ok`
     /// when the next attempt is due.
+    #[compile_once]
     async fn on_failure(
         &self,
         attempts: &mut RetryState,

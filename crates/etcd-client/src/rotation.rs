@@ -1,5 +1,6 @@
 //! A connection to one endpoint at a time, in round-robin order.
 
+use althing_macros::compile_once;
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::Client;
@@ -33,6 +34,7 @@ impl Rotation {
 
     /// Returns the channel to the current endpoint. If there is none yet, connects and
     /// authenticates within that endpoint's share of the timeout.
+    #[compile_once]
     pub async fn channel(&mut self) -> Result<Channel, Error> {
         Ok(self.session().await?.channel())
     }

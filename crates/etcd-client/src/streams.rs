@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use althing_etcd_api::etcdserverpb::lease_client::LeaseClient;
 use althing_etcd_api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use althing_macros::compile_once;
 use futures_util::stream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -16,6 +17,7 @@ use crate::connector::Channel;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends one keep-alive for the lease `id`, on a new stream.
+#[compile_once]
 pub async fn keep_alive_once(
     channel: Channel,
     id: i64,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use althing::{Althing, Error, ErrorKind};
+use althing_macros::compile_once;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -85,6 +86,7 @@ impl Monitor {
     }
 
     /// Makes the process ready whenever the engine responds, without end.
+    #[compile_once]
     pub async fn follow(self, althing: Althing) {
         let mut was_allowed = false;
         loop {

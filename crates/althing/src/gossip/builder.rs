@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use althing_core::Random;
 use althing_engine_api::sync::Mutex;
 use althing_gossip::Start;
+use althing_macros::compile_once;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::timeout;
@@ -76,6 +77,7 @@ impl Builder {
     /// # Errors
     /// A setting is invalid, the port is taken, the seeds have other keys, or a living node has
     /// this name.
+    #[compile_once]
     pub async fn join(self) -> Result<Gossip, Error> {
         let Self { name, listen, advertise, seeds, tags, keys, probe_interval } = self;
         if !(PROBE_INTERVAL_MIN..=PROBE_INTERVAL_MAX).contains(&probe_interval) {

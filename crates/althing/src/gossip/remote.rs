@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use althing_core::codec::{DecodeError, Reader};
+use althing_macros::compile_once;
 use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 
 use super::link::{Link, Request, TIMEOUT, decode_all, within};
@@ -49,6 +50,7 @@ impl Remote {
     ///
     /// # Errors
     /// The node does not answer, or has other keys.
+    #[compile_once]
     pub async fn all_members(&self) -> Result<Vec<Member>, Error> {
         Ok(self.ask(&Request::Members).await?.2)
     }
@@ -57,6 +59,7 @@ impl Remote {
     ///
     /// # Errors
     /// The node does not answer, or has other keys.
+    #[compile_once]
     pub async fn watch(&self) -> Result<BoxStream<'static, Result<Event, Error>>, Error> {
         let (link, peer, first) = self.ask(&Request::Watch).await?;
         let silence = self.timeout + 2 * TIMEOUT;

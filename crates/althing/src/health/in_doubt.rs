@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use althing_macros::compile_once;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 
@@ -17,6 +18,7 @@ impl Health {
     ///
     /// # Panics
     /// If the scope has no database at this index.
+    #[compile_once]
     pub async fn prepared(&self, index: usize) -> Result<Vec<(Prepared, Age)>, Error> {
         let (name, url) = &self.scope.databases[index];
         let database = self.databases[index]

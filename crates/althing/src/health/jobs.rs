@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use althing_macros::compile_once;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde_json::Value;
 
@@ -22,6 +23,7 @@ impl Health {
     ///
     /// # Errors
     /// The engine fails the request.
+    #[compile_once]
     pub async fn obstacle_of(&self, job: &Status) -> Result<Option<Finding>, Error> {
         if job.phase.has_stopped() {
             return Ok(None);

@@ -36,6 +36,7 @@ mod shares;
 
 use std::time::Duration;
 
+use althing_macros::compile_once;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::OnceCell;
@@ -89,6 +90,7 @@ impl Health {
     ///
     /// # Errors
     /// The URL of the outbox is invalid.
+    #[compile_once]
     pub async fn new(scope: Scope) -> Result<Self, Error> {
         let outbox = match &scope.outbox {
             Some(url) => Some(Outbox::open(url).await?),
@@ -106,6 +108,7 @@ impl Health {
     }
 
     /// Checks all parts. Where the engine records no age, it watches for up to 15 seconds.
+    #[compile_once]
     pub async fn report(&self) -> Report {
         let end = Instant::now() + OBSERVATION.0;
         let observe = |part| async move {
@@ -156,6 +159,7 @@ impl Health {
     ///
     /// # Errors
     /// See [`Althing::connect`].
+    #[compile_once]
     pub async fn althing(&self) -> Result<&Althing, Error> {
         self.althing.get_or_try_init(|| self.connect()).await
     }
@@ -169,6 +173,7 @@ impl Health {
     ///
     /// # Errors
     /// See [`Self::althing`].
+    #[compile_once]
     pub async fn coordinator(&self) -> Result<&Coordinator, Error> {
         let althing = self.althing().await?;
         Ok(self.coordinator.get_or_init(|| async { Coordinator::new(althing) }).await)

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use althing_macros::compile_once;
+
 use super::{Age, Finding, Health, Metric, Problem, Report};
 use crate::Error;
 use crate::outbox::Backlog;
@@ -11,6 +13,7 @@ pub(super) type Relays = Option<BTreeMap<String, String>>;
 
 impl Health {
     /// Returns the finding for rows that a relay should have sent.
+    #[compile_once]
     pub async fn stalled(&self, backlog: &Backlog) -> Option<Finding> {
         let age = backlog.oldest.filter(|it| *it >= self.scope.thresholds.short_wait())?;
         // Asking opens a connection, and the user may have the right to read only the outbox.

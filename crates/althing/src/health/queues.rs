@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use althing_macros::compile_once;
+
 use super::{Age, Finding, Health, Metric, Part, Problem, Report, all, failures};
 use crate::jobs::is_job_queue;
 use crate::queue::engine::BATCH_BYTES_MAX;
@@ -37,6 +39,7 @@ impl Health {
     ///
     /// # Errors
     /// The engine fails the request, or cannot list its queues while the scope names none.
+    #[compile_once]
     pub async fn groups(&self) -> Result<Vec<GroupName>, Error> {
         let althing = self.althing().await?;
         let queues = match althing.client.queues().await {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use althing_macros::compile_once;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::Job;
@@ -49,6 +50,7 @@ impl<I, O> Job<I, O> {
     }
 }
 
+#[compile_once]
 async fn delete_waiting(queue: &Queue, mut indices: BTreeSet<u64>) -> Result<Vec<u64>, Error> {
     for stage in [Stage::Leased, Stage::Dead] {
         let mut after = None;

@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use althing_macros::compile_once;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde::{Deserialize, Serialize};
@@ -54,6 +55,7 @@ impl Attachment {
 }
 
 impl Store {
+    #[compile_once]
     pub(super) async fn limits(&self) -> Result<Limits, Error> {
         let queue = self.althing.queue("jobs");
         let json_bytes = persist(|| queue.guarantees()).await?.message_bytes_max;
@@ -111,6 +113,7 @@ impl Store {
         stream::iter(attachment.parts()).then(read).boxed()
     }
 
+    #[compile_once]
     pub(super) async fn delete_attachments(&self, record: &Record) -> Result<(), Error> {
         let Some((count, _)) = self.part_count(record.id).await? else { return Ok(()) };
         self.delete_parts(record.id, 0..count).await?;
@@ -119,6 +122,7 @@ impl Store {
         persist(|| kv.delete(&key)).await
     }
 
+    #[compile_once]
     async fn delete_parts(&self, job: u32, numbers: Range<u64>) -> Result<(), Error> {
         let kv = &self.althing.kv();
         let delete = |key: String| async move { persist(|| kv.delete(&key)).await };
@@ -127,6 +131,7 @@ impl Store {
     }
 
     /// Returns the first of `count` new numbers.
+    #[compile_once]
     async fn reserve_parts(&self, job: u32, count: u64) -> Result<u64, Error> {
         let kv = self.althing.kv();
         loop {

@@ -1,5 +1,6 @@
 //! The key that describes a job, and the queues that hold its tasks.
 
+use althing_macros::compile_once;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
@@ -114,7 +115,7 @@ impl Store {
         action: Action,
     ) -> Result<Vec<T>, Error>
     where
-        Action: for<'a> Fn(&'a Queue) -> BoxFuture<'a, Result<T, Error>>,
+        Action: for<'a> Fn(&'a Queue) -> BoxFuture<'a, Result<T, Error>> + Sync,
     {
         let mut results = Vec::new();
         for queue in self.queues(record) {
@@ -123,6 +124,7 @@ impl Store {
         Ok(results)
     }
 
+    #[compile_once]
     pub(super) async fn read(&self) -> Result<Option<Record>, Error> {
         let key = self.key()?;
         let kv = self.althing.kv();
@@ -141,6 +143,7 @@ impl Store {
 
     /// Writes `record` unless the job has changed since it was read, and updates its revision.
     /// Returns whether the job now is `record`.
+    #[compile_once]
     pub(super) async fn write(&self, record: &mut Record) -> Result<bool, Error> {
         let value = serde_json::to_vec(record).expect("a record has only string keys");
         let write = match (Write::put(self.key()?, value), record.revision) {
@@ -176,6 +179,7 @@ impl Store {
     }
 
     /// Returns the job with this ID and its status, after halting it if that is due.
+    #[compile_once]
     pub(super) async fn check(&self, id: u32) -> Result<Option<(Record, Status)>, Error> {
         loop {
             let Some(mut record) = self.read().await?.filter(|it| it.id == id) else {
@@ -189,12 +193,14 @@ impl Store {
     }
 
     /// Deletes the record, unless another job has the name by now.
+    #[compile_once]
     pub(super) async fn remove(&self, record: &Record) -> Result<(), Error> {
         let delete = Write::delete(self.key()?).if_revision(record.revision);
         let kv = self.althing.kv();
         persist(|| kv.write(delete.clone())).await.map(drop)
     }
 
+    #[compile_once]
     pub(super) async fn status(&self) -> Result<Option<Status>, Error> {
         match self.read().await? {
             Some(record) => self.status_of(&record).await.map(Some),
@@ -203,6 +209,7 @@ impl Store {
     }
 
     /// Counts the tasks. The counts are newer than `record`, so a complete job has all its tasks.
+    #[compile_once]
     pub(super) async fn status_of(&self, record: &Record) -> Result<Status, Error> {
         let counts = self.for_each_queue(record, |queue| Box::pin(queue.counts())).await?;
         Ok(Status::new(&self.name, record, &counts))

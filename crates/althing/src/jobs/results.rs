@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use althing_engine_api::backoff::Backoff;
+use althing_macros::compile_once;
 use futures_util::stream::try_unfold;
 use serde::de::DeserializeOwned;
 
@@ -110,6 +111,7 @@ impl Reader {
     }
 
     /// Finds the job, and checks whether it has stopped.
+    #[compile_once]
     async fn refresh(&mut self) -> Result<(), Error> {
         let record = self.store.read().await?.filter(|it| self.id.is_none_or(|id| id == it.id));
         let status = match &record {
@@ -223,6 +225,7 @@ impl Partition {
         Ok(is_blocked || self.ahead.len() > before)
     }
 
+    #[compile_once]
     async fn list(&self, listing: Listing, limit: usize) -> Result<Vec<Record>, Error> {
         persist(|| self.queue.list(listing, self.cursor, limit)).await
     }

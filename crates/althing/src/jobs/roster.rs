@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 
+use althing_macros::compile_once;
 use serde::{Deserialize, Serialize};
 
 use super::Status;
@@ -75,6 +76,7 @@ impl JobEntry {
 ///
 /// # Errors
 /// The engine has no groups, or fails the request.
+#[compile_once]
 pub async fn list(althing: &Althing) -> Result<Vec<(Token, Entry)>, Error> {
     let members = althing.group(GROUP).members().await?.into_iter();
     let mut entries: Vec<(_, Entry)> = members

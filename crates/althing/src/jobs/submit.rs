@@ -9,6 +9,7 @@ use std::hash::Hasher as _;
 use std::pin::pin;
 use std::time::Duration;
 
+use althing_macros::compile_once;
 use futures_util::{Stream, StreamExt as _};
 use serde::Serialize;
 use tokio::time::timeout;
@@ -162,6 +163,7 @@ struct Partition {
 
 impl Partition {
     /// Sends the tasks that `queue` does not have yet. It stores a batch in order.
+    #[compile_once]
     async fn send(&mut self, queue: &Queue, outlasts_full: bool) -> Result<(), Error> {
         let Self { stored, unsent, doubtful } = &*self;
         let mut doubtful = *doubtful;
@@ -219,6 +221,7 @@ impl Submission<'_> {
         self.record_progress(self.count, true).await
     }
 
+    #[compile_once]
     async fn record_progress(&mut self, stored: u64, is_complete: bool) -> Result<(), Error> {
         let announced = self.count;
         let digest = self.digest;

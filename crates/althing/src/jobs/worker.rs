@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::backoff::Backoff;
+use althing_macros::compile_once;
 use althing_ring::Ring;
 use futures_util::StreamExt as _;
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -226,6 +227,7 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
 }
 
 /// Returns whether the job that must come first has succeeded. Fails if it no longer can.
+#[compile_once]
 pub(super) async fn may_start(store: &Store, mut earlier: Option<String>) -> Result<bool, Error> {
     for depth in 0..CHAIN_MAX {
         let Some(name) = earlier else { return Ok(depth == 0) };
@@ -274,6 +276,7 @@ struct Shared {
 
 impl JobSource {
     /// Follows the state of the job and its machines. Returns when the work is over.
+    #[compile_once]
     async fn follow(&self) -> Result<(), Error> {
         let mut denials = Denials::default();
         while denials.outlast(self.watch(&self.job.run.worker.machine).await).await?.is_none() {}

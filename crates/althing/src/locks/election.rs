@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use althing_macros::compile_once;
 use futures_util::stream::{self, BoxStream};
 
 use crate::client::Client;
@@ -47,6 +48,7 @@ impl Election {
     ///
     /// # Errors
     /// The name is invalid, or the engine fails the request.
+    #[compile_once]
     pub async fn leader(&self) -> Result<Option<Member>, Error> {
         let resource = self.resource.clone()?;
         Ok(self.client.members(&resource).await?.into_iter().next())
@@ -77,6 +79,7 @@ impl Observer {
     ///
     /// # Errors
     /// The engine fails the request. The next call resumes from the same state.
+    #[compile_once]
     pub async fn changed(&mut self) -> Result<(), Error> {
         loop {
             self.watch.changed().await?;

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use althing_macros::compile_once;
+
 use crate::client::Client;
 use crate::engine::{Access, Kind, Member, Resource};
 use crate::{Acquire, Error, Watch};
@@ -44,6 +46,7 @@ impl Group {
     ///
     /// # Errors
     /// The name is invalid, or the engine fails the request.
+    #[compile_once]
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         let resource = self.resource.clone()?;
         self.client.members(&resource).await

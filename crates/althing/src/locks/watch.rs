@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use althing_macros::compile_once;
 use futures_util::stream::{self, BoxStream};
 
 use crate::Error;
@@ -28,6 +29,7 @@ impl Watch {
     ///
     /// # Errors
     /// The engine fails the request. The next call resumes from the same state.
+    #[compile_once]
     pub async fn changed(&mut self) -> Result<(), Error> {
         let engine = self.client.engine();
         loop {

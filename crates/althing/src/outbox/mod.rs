@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use althing_engines::outbox::{Table, encode_headers};
+use althing_macros::compile_once;
 
 use crate::queue::engine::BATCH_BYTES_MAX;
 use crate::queue::{GroupName, Message, telemetry};
@@ -84,6 +85,7 @@ impl Outbox {
     ///
     /// # Errors
     /// The URL is invalid, or names another kind of engine.
+    #[compile_once]
     pub async fn open(url: &str) -> Result<Self, Error> {
         let url: EngineUrl = url.parse()?;
         Ok(Self { table: Table::open(url.clone()).await?, url })
@@ -94,6 +96,7 @@ impl Outbox {
     ///
     /// # Errors
     /// The database is unreachable, or fails the request.
+    #[compile_once]
     pub async fn create_tables(&self) -> Result<(), Error> {
         self.table.create().await
     }
@@ -103,6 +106,7 @@ impl Outbox {
     ///
     /// # Errors
     /// The database is not PostgreSQL. See also [`Self::create_tables`].
+    #[compile_once]
     pub async fn create_trigger(&self) -> Result<(), Error> {
         self.table.create_trigger().await
     }
@@ -111,6 +115,7 @@ impl Outbox {
     ///
     /// # Errors
     /// See [`Self::create_tables`].
+    #[compile_once]
     pub async fn prune_inbox(&self, queue: Option<&str>, age: Duration) -> Result<u64, Error> {
         let mut total = 0;
         for consumer in self.inbox_consumers(queue).await? {
@@ -123,6 +128,7 @@ impl Outbox {
     ///
     /// # Errors
     /// See [`Self::create_tables`].
+    #[compile_once]
     pub async fn count_inbox(&self, queue: Option<&str>, age: Duration) -> Result<u64, Error> {
         let mut total = 0;
         for consumer in self.inbox_consumers(queue).await? {
@@ -143,6 +149,7 @@ impl Outbox {
     ///
     /// # Errors
     /// See [`Self::backlogs`] and [`Althing::connect`].
+    #[compile_once]
     pub async fn obstacles(&self) -> Result<Option<BTreeMap<String, String>>, Error> {
         let name = self.table.identify().await?;
         let althing = Althing::connect_with(self.url.clone().only_looking()).await?;
@@ -160,6 +167,7 @@ impl Outbox {
     ///
     /// # Errors
     /// The table is missing, or the database is unreachable or fails the request.
+    #[compile_once]
     pub async fn backlogs(&self) -> Result<Vec<Backlog>, Error> {
         self.table.backlogs().await
     }
@@ -168,6 +176,7 @@ impl Outbox {
     ///
     /// # Errors
     /// See [`Self::backlogs`].
+    #[compile_once]
     pub async fn retry_refused(&self) -> Result<(), Error> {
         self.table.retry().await
     }
@@ -178,6 +187,7 @@ impl Outbox {
     /// # Errors
     /// See [`Self::backlogs`] and [`Althing::connect`]. It also fails if the destination has no
     /// queues.
+    #[compile_once]
     pub async fn relay(&self, destination: &Althing) -> Result<Relay, Error> {
         let name = self.table.identify().await?;
         let guarantees = destination.queue("outbox").guarantees().await?.clone();

@@ -16,6 +16,7 @@ use std::time::Duration;
 use althing_engine_api::backoff::Backoff;
 use althing_engine_api::queue::BATCH_MESSAGES_MAX;
 use althing_engines::outbox::{Notifications, Pending, Selection, Share, Table};
+use althing_macros::compile_once;
 use tokio::time::{sleep, timeout};
 
 use super::mark::Mark;
@@ -107,6 +108,7 @@ impl Relay {
 
     /// Relays until this call is cancelled, which is safe at any time. It logs errors, and retries
     /// without limit. A row that the destination cannot accept is set aside with the reason.
+    #[compile_once]
     pub async fn run(&self) -> Infallible {
         let mut progress = Progress {
             retry_pause: RETRY_PAUSE,
@@ -128,6 +130,7 @@ impl Relay {
 
     /// Leaves the group of relays, so that the others need not wait for the lease. Call it after
     /// cancelling [`Self::run`].
+    #[compile_once]
     pub async fn close(self) {
         self.source.close().await;
     }

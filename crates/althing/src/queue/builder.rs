@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use althing_macros::compile_once;
+
 use super::claims::Source;
 use super::engine::{BATCH_MESSAGES_MAX, ConsumerSettings, Feature, Message, Policy};
 use super::inventory::Inventory;
@@ -151,6 +153,7 @@ impl ConsumerBuilder {
     ///
     /// # Errors
     /// A name or setting is invalid, or the engine has no queues or fails the request.
+    #[compile_once]
     pub async fn start(self) -> Result<Consumer, Error> {
         let Self { queue, mut settings, rules, poll, isolates, follows_policy, job_linger } = self;
         rules.validate()?;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use althing_macros::compile_once;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
@@ -138,6 +139,7 @@ impl Consumer {
 
     /// Gives back the messages that were claimed ahead, and waits up to 5 seconds until the engine
     /// has all outcomes. Call it before the process exits, or those messages wait for their lease.
+    #[compile_once]
     pub async fn close(self) {
         self.inventories.iter().for_each(|it| it.close());
         let is_flushed = |state: &mut State| state.is_flushed().then_some(());

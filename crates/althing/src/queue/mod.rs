@@ -38,6 +38,7 @@ pub(crate) mod telemetry;
 
 use std::sync::Arc;
 
+use althing_macros::compile_once;
 use futures_util::{Stream, TryStreamExt as _, stream};
 use tracing::Instrument as _;
 
@@ -165,6 +166,7 @@ impl Queue {
     ///
     /// # Errors
     /// See [`Queue::guarantees`].
+    #[compile_once]
     pub async fn create(&self) -> Result<(), Error> {
         let (queues, name) = self.open().await?;
         queues.create_group(name).await
@@ -174,6 +176,7 @@ impl Queue {
     ///
     /// # Errors
     /// See [`Queue::guarantees`].
+    #[compile_once]
     pub async fn delete(&self) -> Result<(), Error> {
         let (queues, name) = self.open().await?;
         queues.delete_group(name).await?;
@@ -188,6 +191,7 @@ impl Queue {
     ///
     /// # Errors
     /// See [`Queue::guarantees`].
+    #[compile_once]
     pub async fn exists(&self) -> Result<bool, Error> {
         let (queues, name) = self.open().await?;
         queues.has_group(name).await
@@ -197,6 +201,7 @@ impl Queue {
     ///
     /// # Errors
     /// See [`Queue::guarantees`].
+    #[compile_once]
     pub async fn counts(&self) -> Result<Counts, Error> {
         let (queues, name) = self.open().await?;
         let counts = queues.counts(name).await?.unwrap_or_default();
@@ -219,6 +224,7 @@ impl Queue {
     ///
     /// # Errors
     /// See [`Queue::guarantees`].
+    #[compile_once]
     pub async fn replay(&self) -> Result<u64, Error> {
         let (queues, name) = self.open().await?;
         queues.replay(name, None).await
@@ -228,6 +234,7 @@ impl Queue {
     ///
     /// # Errors
     /// No message can have this ID, such as an empty one. See also [`Queue::guarantees`].
+    #[compile_once]
     pub async fn replay_one(&self, id: &str) -> Result<bool, Error> {
         Message::validate_id(id)?;
         let (queues, name) = self.open().await?;
@@ -238,6 +245,7 @@ impl Queue {
     ///
     /// # Errors
     /// See [`Queue::guarantees`].
+    #[compile_once]
     pub async fn purge(&self) -> Result<u64, Error> {
         let (queues, name) = self.open().await?;
         queues.purge(name, Purge::Unfinished).await
@@ -247,6 +255,7 @@ impl Queue {
     ///
     /// # Errors
     /// See [`Queue::guarantees`].
+    #[compile_once]
     pub async fn purge_dead(&self) -> Result<u64, Error> {
         let (queues, name) = self.open().await?;
         queues.purge(name, Purge::Dead).await
@@ -254,6 +263,7 @@ impl Queue {
 
     /// An engine that cannot tell returns `false`.
     #[doc(hidden)]
+    #[compile_once]
     pub async fn is_unfinished(&self, id: &str) -> Result<bool, Error> {
         let (queues, name) = self.open().await?;
         queues.is_unfinished(name, id).await

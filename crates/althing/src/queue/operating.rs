@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 
+use althing_macros::compile_once;
 use futures_util::{Stream, TryStreamExt as _, stream};
 
 use super::engine::BATCH_MESSAGES_MAX;
@@ -26,6 +27,7 @@ impl Queue {
     ///
     /// # Errors
     /// See [`Queue::check_exists`]. A broker lists only [`Stage::Dead`].
+    #[compile_once]
     pub async fn peek_page(
         &self,
         stage: Stage,
@@ -45,6 +47,7 @@ impl Queue {
     ///
     /// # Errors
     /// The engine is a broker, or fails the request.
+    #[compile_once]
     pub async fn sample_retries(&self, limit: usize) -> Result<Vec<Peeked>, Error> {
         let (queues, name) = self.open().await?;
         let mut sample = match queues.retries(name, limit.min(BATCH_MESSAGES_MAX)).await {
@@ -64,6 +67,7 @@ impl Queue {
     ///
     /// # Errors
     /// No message can have this ID, or the engine is a broker and no dead message has it.
+    #[compile_once]
     pub async fn find(&self, id: &str) -> Result<Option<Found>, Error> {
         Message::validate_id(id)?;
         let (queues, name) = self.open().await?;
@@ -78,6 +82,7 @@ impl Queue {
     ///
     /// # Errors
     /// See [`Queue::find`].
+    #[compile_once]
     pub async fn hasten(&self, id: &str) -> Result<bool, Error> {
         let (queues, name) = self.open_for(Feature::Peek).await?;
         let Some(Found::Stored(Stage::Delayed, peeked)) = self.find(id).await? else {
@@ -91,6 +96,7 @@ impl Queue {
     ///
     /// # Errors
     /// The engine is a broker. See also [`Queue::check_exists`].
+    #[compile_once]
     pub async fn hasten_retries(&self) -> Result<u64, Error> {
         let (queues, name) = self.open_for(Feature::Peek).await?;
         // One that fails again returns later in the listing, and must not lose another attempt.
@@ -118,6 +124,7 @@ impl Queue {
     ///
     /// # Errors
     /// No message can have this ID, or the engine is a broker. See also [`Queue::check_exists`].
+    #[compile_once]
     pub async fn cancel(&self, id: &str) -> Result<bool, Error> {
         Message::validate_id(id)?;
         let (queues, name) = self.open_for(Feature::Cancel).await?;
@@ -133,6 +140,7 @@ impl Queue {
     ///
     /// # Errors
     /// The engine is a broker. See also [`Queue::check_exists`].
+    #[compile_once]
     pub async fn pause(&self) -> Result<(), Error> {
         self.set_paused(true).await
     }
@@ -141,6 +149,7 @@ impl Queue {
     ///
     /// # Errors
     /// See [`Queue::pause`].
+    #[compile_once]
     pub async fn resume(&self) -> Result<(), Error> {
         self.set_paused(false).await
     }
@@ -150,6 +159,7 @@ impl Queue {
     ///
     /// # Errors
     /// A setting is zero. See also [`Queue::pause`].
+    #[compile_once]
     pub async fn set_policy(&self, policy: Policy) -> Result<(), Error> {
         Rules::default().with(policy).validate()?;
         let (queues, name) = self.open_for(Feature::Control).await?;
@@ -164,6 +174,7 @@ impl Queue {
     ///
     /// # Errors
     /// See [`Queue::check_exists`].
+    #[compile_once]
     pub async fn control(&self) -> Result<Control, Error> {
         let (queues, name) = self.open().await?;
         match queues.control(name).await? {
@@ -176,6 +187,7 @@ impl Queue {
     ///
     /// # Errors
     /// [`ErrorKind::NotFound`], whose hint has the nearest name. See also [`Queue::guarantees`].
+    #[compile_once]
     pub async fn check_exists(&self) -> Result<(), Error> {
         let (_, name) = self.open().await?;
         if self.exists().await? { Ok(()) } else { Err(self.not_found(name).await) }

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use althing_engine_api::backoff::Backoff;
+use althing_macros::compile_once;
+use futures_util::future::BoxFuture;
 
 use crate::observe::Failing;
 use crate::{Error, ErrorKind, clock};
@@ -17,29 +19,38 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 const SERVER_ERROR_GRACE: Duration = Duration::from_secs(30);
 
 /// Repeats an idempotent request, without limit, until it succeeds or fails for good.
-pub(crate) async fn persist<T, F>(mut request: impl FnMut() -> F) -> Result<T, Error>
+pub(crate) async fn persist<T, F>(mut request: impl FnMut() -> F + Send) -> Result<T, Error>
 where
-    F: Future<Output = Result<T, Error>>,
+    F: Future<Output = Result<T, Error>> + Send,
 {
+    repeat(&mut || Box::pin(request())).await
+}
+
+/// Like [`persist`], and also waits for room in a full store. That suits a service, but no command.
+pub(crate) async fn persist_while_full<T, F>(
+    mut request: impl FnMut() -> F + Send,
+) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>> + Send,
+{
+    loop {
+        match persist(&mut request).await {
+            Err(error) if error.is_full() => tokio::time::sleep(REFUSAL_PAUSE).await,
+            result => return result,
+        }
+    }
+}
+
+/// With `dyn`, this loop is compiled once for each type of result, and not for each caller.
+async fn repeat<'f, T>(
+    request: &mut (dyn FnMut() -> BoxFuture<'f, Result<T, Error>> + Send),
+) -> Result<T, Error> {
     let mut failures = Failures::default();
     loop {
         match request().await {
             Err(error) if failures.may_retry(&error) => {
                 failures.pause("a request failed", &error).await
             }
-            result => return result,
-        }
-    }
-}
-
-/// Like [`persist`], and also waits for room in a full store. That suits a service, but no command.
-pub(crate) async fn persist_while_full<T, F>(mut request: impl FnMut() -> F) -> Result<T, Error>
-where
-    F: Future<Output = Result<T, Error>>,
-{
-    loop {
-        match persist(&mut request).await {
-            Err(error) if error.is_full() => tokio::time::sleep(REFUSAL_PAUSE).await,
             result => return result,
         }
     }
@@ -66,6 +77,7 @@ impl Failures {
         clock::since(*self.server_errors_since.get_or_insert_with(clock::now)) < SERVER_ERROR_GRACE
     }
 
+    #[compile_once]
     pub(super) async fn pause(&mut self, what: &'static str, error: &Error) {
         self.failing = Some(Failing::new(what));
         // The first error is often just a lost connection, and a later one has the cause.

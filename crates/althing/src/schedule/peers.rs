@@ -3,6 +3,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use althing_macros::compile_once;
+
 use super::Cron;
 use super::record::PREFIX;
 use crate::queue::retry::{Denials, persist_while_full};
@@ -31,6 +33,7 @@ impl Peers {
     }
 
     /// Joins again each time that the membership is lost.
+    #[compile_once]
     pub(super) async fn stay(&self) -> Error {
         self.membership.lost().await;
         let mut denials = Denials::default();

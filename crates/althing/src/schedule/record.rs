@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use althing_macros::compile_once;
 use serde::{Deserialize, Serialize};
 
 use super::Cron;
@@ -94,6 +95,7 @@ impl Record {
     }
 
     /// Writes the record unless another process has changed it since, and returns whether it did.
+    #[compile_once]
     pub(super) async fn store(&mut self, althing: &Althing, key: &str) -> Result<bool, Error> {
         self.nonce = rand::random();
         let write = Write::put(key, serde_json::to_vec(self).expect("a record is JSON"));

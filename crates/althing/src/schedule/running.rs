@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use althing_macros::compile_once;
 use futures_util::StreamExt as _;
 use futures_util::stream::{BoxStream, try_unfold};
 use tokio::sync::Semaphore;
@@ -158,6 +159,7 @@ impl Schedule {
     ///
     /// The stored record keeps everybody from starting this tick again. A tick therefore outlasts
     /// its lock until the next one is due, and takes the lock again meanwhile.
+    #[compile_once]
     async fn lost(&self, guard: &mut Guard, passed: SystemTime) -> Duration {
         loop {
             let loss = guard.lost().await;

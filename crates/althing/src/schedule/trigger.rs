@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
+use althing_macros::compile_once;
 use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
 
@@ -58,6 +59,7 @@ pub(crate) struct Triggers {
 }
 
 impl Triggers {
+    #[compile_once]
     pub(super) async fn follow(&self, althing: &Althing) -> Infallible {
         let _reader = self.reader.lock().await;
         loop {

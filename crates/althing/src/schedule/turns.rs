@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use althing_engine_api::backoff::Backoff;
+use althing_macros::compile_once;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout};
 
@@ -40,6 +41,7 @@ pub(super) struct Turn {
 }
 
 impl Turn {
+    #[compile_once]
     pub(super) async fn end(self) {
         // Otherwise the lease expires.
         let _ = timeout(FINISH_TIMEOUT, self.guard.release()).await;
@@ -48,6 +50,7 @@ impl Turn {
 
 impl Schedule {
     /// Joins the other processes, and stores the expression if it is new. It has missed no tick.
+    #[compile_once]
     pub(super) async fn begin(&self) -> Result<Peers, Error> {
         let key = self.key();
         let schedule = &self.name;
@@ -74,6 +77,7 @@ impl Schedule {
 
     /// Waits until a tick is due that no other process has taken. `known` is the record that this
     /// process has read last.
+    #[compile_once]
     pub(super) async fn next_turn(
         &self,
         worker: &Worker,
@@ -130,6 +134,7 @@ impl Schedule {
         }
     }
 
+    #[compile_once]
     pub(super) async fn lock(&self) -> Result<Guard, Error> {
         let lock = self.althing.lock(&self.key());
         persist_while_full(|| lock.acquire().lease(self.lease).into_future()).await

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use althing_macros::compile_once;
 use tokio::sync::Notify;
 
 use super::body::invalid_json;
@@ -84,6 +85,7 @@ impl Coordinator {
     /// # Errors
     /// A different transaction has this ID ([`ErrorKind::Busy`]), the ID or the plan is invalid, or
     /// the engine is unreachable.
+    #[compile_once]
     pub async fn start(&self, id: &str, plan: Plan) -> Result<(), Error> {
         self.start_run(id, plan).await.map(drop)
     }
@@ -111,6 +113,7 @@ impl Coordinator {
     /// # Errors
     /// A different transaction has this ID, the ID or saga is invalid, or the engine is
     /// unreachable.
+    #[compile_once]
     pub async fn submit(
         &self,
         id: &str,
@@ -125,6 +128,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// As [`Coordinator::submit`], and [`ErrorKind::Input`] for invalid JSON or no steps.
+    #[compile_once]
     pub async fn submit_json(
         &self,
         id: &str,
@@ -141,6 +145,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The ID is invalid or belongs to a saga, or the engine is unreachable.
+    #[compile_once]
     pub async fn begin(&self, id: &str, timeout: Duration) -> Result<(), Error> {
         self.create(id, Record::new(record::Kind::Tcc, Some(timeout.as_secs()))).await.map(drop)
     }
@@ -160,6 +165,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// As [`Coordinator::reserve`], and [`ErrorKind::Input`] for invalid JSON.
+    #[compile_once]
     pub async fn reserve_json(&self, id: &str, json: &str) -> Result<usize, Error> {
         let mut branch: Branch = serde_json::from_str(json).map_err(invalid_json)?;
         let is_step = branch.pivot
@@ -183,6 +189,7 @@ impl Coordinator {
     /// # Errors
     /// The transaction is already cancelled ([`ErrorKind::Aborted`]) or does not exist, or the
     /// engine is unreachable.
+    #[compile_once]
     pub async fn confirm(&self, id: &str) -> Result<(), Error> {
         self.update(id, Record::confirm).await?.ok_or_else(|| unknown_id(id))
     }
@@ -192,6 +199,7 @@ impl Coordinator {
     /// # Errors
     /// The transaction is already confirmed, completed or at its pivot ([`ErrorKind::Aborted`]) or
     /// does not exist, or the engine is unreachable.
+    #[compile_once]
     pub async fn cancel(&self, id: &str) -> Result<(), Error> {
         let cancel = |it: &mut Record| self.0.sent.check(id, it).and_then(|()| it.cancel());
         let start = clock::now();
@@ -209,6 +217,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The engine is unreachable.
+    #[compile_once]
     pub async fn status(&self, id: &str) -> Result<Option<Status>, Error> {
         Ok(self.0.store.load(id).await?.map(|it| Status::new(id, &it.record)))
     }
@@ -217,6 +226,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The engine is unreachable.
+    #[compile_once]
     pub async fn is_running(&self) -> Result<bool, Error> {
         Ok(!self.0.althing.list_members(Kind::Election, OPEN).await?.is_empty())
     }
@@ -225,6 +235,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The transaction has not finished ([`ErrorKind::Busy`]), or the engine is unreachable.
+    #[compile_once]
     pub async fn forget(&self, id: &str) -> Result<bool, Error> {
         while let Some(stored) = self.0.store.load(id).await? {
             if !stored.record.is_finished() {

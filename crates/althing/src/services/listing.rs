@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use althing_macros::compile_once;
 use futures_util::future::{join_all, try_join_all};
 use futures_util::{Stream, TryStreamExt as _, stream};
 
@@ -15,6 +16,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The engine is unreachable.
+    #[compile_once]
     pub async fn list(&self) -> Result<Vec<Status>, Error> {
         self.scan(Page::new("", Page::LIMIT_MAX)).try_collect().await
     }
@@ -36,6 +38,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The engine is unreachable.
+    #[compile_once]
     pub async fn list_ids(&self, page: &Page) -> Result<Vec<(String, u64)>, Error> {
         let mut ids = Vec::new();
         let mut next = Some(page.clone());

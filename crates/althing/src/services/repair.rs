@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use althing_macros::compile_once;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
@@ -121,6 +122,7 @@ impl Coordinator {
     /// # Errors
     /// The transaction has nothing to which the repair applies ([`ErrorKind::Aborted`]), or does
     /// not exist. The repair is invalid, or the engine is unreachable.
+    #[compile_once]
     pub async fn repair(&self, id: &str, repair: &Repair) -> Result<(), Error> {
         let apply = |record: &mut Record| {
             if matches!(repair.0, Change::Retry) {
@@ -136,6 +138,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The repair is invalid, or the engine is unreachable. Some can be changed then.
+    #[compile_once]
     pub async fn repair_all(&self, repair: &Repair) -> Result<u64, Error> {
         let apply = |record: &mut Record| match repair.0 {
             // A healthy call is not made twice.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use althing_macros::compile_once;
 use tokio::time::sleep;
 
 use super::http::Http;
@@ -41,6 +42,7 @@ impl Coordinator {
 
     /// Like [`Self::run`], until `worker` stops or is drained. One service gets a quarter of its
     /// slots. A finished transaction is deleted after `retention`.
+    #[compile_once]
     pub async fn run_on(&self, worker: Worker, retention: Duration) {
         observe::record_sagas(None);
         let http = Arc::new(Http::new(worker.slots.count));

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use althing_engine_api::backoff::Backoff;
 use althing_engine_api::sync::Mutex;
+use althing_macros::compile_once;
 use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
@@ -25,6 +26,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// See both calls.
+    #[compile_once]
     pub async fn start_and_wait(
         &self,
         id: &str,
@@ -42,6 +44,7 @@ impl Coordinator {
     /// # Errors
     /// The ID is invalid, or the engine is unreachable at the end of the wait. The ID belongs to
     /// other steps than this coordinator has sent through an outbox.
+    #[compile_once]
     pub async fn wait(&self, id: &str, limit: Duration) -> Result<Option<Status>, Error> {
         check_id(id)?;
         self.follow(&self.0.waiters.add(id), limit, None).await

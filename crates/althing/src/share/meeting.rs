@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
+use althing_macros::compile_once;
 use althing_swarm::{Digest, Message, SILENCE_MAX};
 use futures_util::StreamExt as _;
 use futures_util::stream::poll_fn;
@@ -71,6 +72,7 @@ impl Meeting {
     ///
     /// # Errors
     /// The name or the address is invalid, or the engine has no groups.
+    #[compile_once]
     pub async fn next(&mut self) -> Result<Connection, Error> {
         let (_, arrivals) = self.running.get_or_insert_with(|| {
             let (sender, arrivals) = mpsc::channel(1);

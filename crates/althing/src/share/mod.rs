@@ -63,6 +63,8 @@ pub use selection::Selection;
 pub(crate) use tracker::list;
 pub use tracker::{Role, Status};
 
+use althing_macros::compile_once;
+
 use crate::kv::Write;
 use crate::{Althing, Error};
 
@@ -185,6 +187,7 @@ impl Share {
     ///
     /// # Errors
     /// The engine fails.
+    #[compile_once]
     pub async fn delete(self) -> Result<(), Error> {
         self.althing.kv().write(Write::delete(self.key()?)).await?;
         self.althing.kv().write(Write::delete(self.former_key())).await.map(drop)

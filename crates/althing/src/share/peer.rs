@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use althing_engine_api::sync::Mutex;
+use althing_macros::compile_once;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -110,6 +111,7 @@ impl Peer {
     /// # Errors
     /// A file cannot be read or written, the folder has other content under that name, no peer
     /// sends a missing piece, or the engine fails before the transfer starts.
+    #[compile_once]
     pub async fn complete(&self) -> Result<Complete, Error> {
         tokio::select! {
             biased;
@@ -130,6 +132,7 @@ impl Peer {
     }
 
     /// Waits until the other peers can do without this one.
+    #[compile_once]
     pub async fn unneeded(&self) {
         let mut needed_at = Instant::now();
         while needed_at.elapsed() < QUIET_TIME && !self.task.is_finished() {

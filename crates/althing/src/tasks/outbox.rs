@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use althing_engine_api::backoff::Backoff;
 use althing_engines::outbox::store_header;
+use althing_macros::compile_once;
 
 use super::{Sending, Tasks};
 use crate::outbox::{self, Executor, Outbox};
@@ -24,6 +25,7 @@ impl Tasks {
     ///
     /// # Errors
     /// The engine is no SQL database, or fails the request.
+    #[compile_once]
     pub async fn create_outbox(&self) -> Result<(), Error> {
         let outbox = Outbox::of(&self.althing).await?;
         // Replicas start together, and PostgreSQL fails one of two concurrent creations.
@@ -53,6 +55,7 @@ impl Tasks {
         outbox::send(transaction, &self.name, message).await
     }
 
+    #[compile_once]
     async fn relay(&self) -> Infallible {
         let Ok(outbox) = Outbox::of(&self.althing).await else { return pending().await };
         let mut backoff = SEARCH_PAUSE;

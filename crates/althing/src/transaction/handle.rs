@@ -6,6 +6,7 @@ use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
 use althing_core::NodeId;
+use althing_macros::compile_once;
 use futures_util::future::try_join;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -210,6 +211,7 @@ impl Transaction {
     /// # Errors
     /// [`ErrorKind::Aborted`]: the transaction had no effect. [`ErrorKind::Unknown`]: query
     /// [`Transactions::outcome`](super::Transactions::outcome) later.
+    #[compile_once]
     pub async fn commit(self) -> Result<Committed, Error> {
         let Self { id, protocol, active, participants } = self;
         let last_agent = select_last_agent(protocol, &participants);
@@ -245,6 +247,7 @@ impl Transaction {
     }
 
     /// Rolls back all branches and returns their connections to the pools.
+    #[compile_once]
     pub async fn rollback(mut self) {
         for participant in &mut self.participants {
             participant.rollback_if_open_and_release().await;
@@ -285,6 +288,7 @@ impl Committed {
     /// # Errors
     /// A database is unreachable. The transaction is still committed, and a sweep completes that
     /// branch later.
+    #[compile_once]
     pub async fn wait_for_all(self) -> Result<(), Error> {
         if self.completed.await.unwrap_or(false) {
             return Ok(());

@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use althing_engines::etcd::optimistic::{self, ReadWriteSet};
+use althing_macros::compile_once;
 use async_trait::async_trait;
 
 use super::branch::{BranchResult, Participant};
@@ -45,6 +46,7 @@ impl Keyspace {
     /// # Errors
     /// The name or URL is invalid, the cluster is unreachable, or the user may not write keys under
     /// `althing/transactions/`.
+    #[compile_once]
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
         let name = check_name(name)?;
         let keys = optimistic::OptimisticStore::open(&mut url.parse()?).await?;
@@ -73,6 +75,7 @@ impl Keys {
     ///
     /// # Errors
     /// The cluster is unreachable.
+    #[compile_once]
     pub async fn get(&mut self, key: &str) -> Result<Option<Vec<u8>>, Error> {
         if let Some(value) = self.changes.written.get(key) {
             return Ok(value.clone());

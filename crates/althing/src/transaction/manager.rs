@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_macros::compile_once;
 use futures_util::future::join_all;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
@@ -101,6 +102,7 @@ impl Transactions {
     /// # Errors
     /// The transaction belongs to another decision log, or the log or a database is unreachable.
     /// The outcome can be in a database that only another manager of the SQL log has registered.
+    #[compile_once]
     pub async fn outcome(&self, id: TransactionId) -> Result<Outcome, Error> {
         if id.log_id != self.shared.log.log_id() {
             let message = format!("transaction {id} belongs to another decision log");
@@ -152,6 +154,7 @@ impl Transactions {
     ///
     /// # Errors
     /// The decision log cannot be read.
+    #[compile_once]
     pub async fn sweep(&self) -> Result<SweepReport, Error> {
         sweep(&self.shared).await
     }
@@ -169,6 +172,7 @@ impl Transactions {
 
     /// Waits up to `at_most` for all transactions in progress to finish, and returns whether they
     /// did. Use it for graceful shutdown.
+    #[compile_once]
     pub async fn wait_idle(&self, at_most: Duration) -> bool {
         let settled = async {
             while !self.shared.lock_active().by_id.is_empty() {
@@ -219,6 +223,7 @@ impl TransactionsBuilder {
     ///
     /// # Panics
     /// If called outside a tokio runtime.
+    #[compile_once]
     pub async fn open(self) -> Result<Transactions, Error> {
         let mut databases = BTreeMap::new();
         for database in self.databases {

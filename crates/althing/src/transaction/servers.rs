@@ -1,6 +1,8 @@
 //! Built-in connection factories for PostgreSQL and MySQL. Other drivers and pools use
 //! [`Database::open`].
 
+use althing_macros::compile_once;
+
 use super::database::Database;
 use crate::Error;
 
@@ -18,6 +20,7 @@ impl Postgres {
     ///
     /// # Errors
     /// The URL is invalid, or [`Database::open`] fails.
+    #[compile_once]
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
         let dial = althing_engines::postgres::connector(&mut url.parse()?)?;
         Self::open(name, IDLE_MAX, dial).await
@@ -35,6 +38,7 @@ impl MySql {
     ///
     /// # Errors
     /// The URL is invalid, or [`Database::open`] fails.
+    #[compile_once]
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
         let dial = althing_engines::mysql::connector(&mut url.parse()?)?;
         Self::open(name, IDLE_MAX, dial).await
@@ -57,6 +61,7 @@ impl AnyDatabase {
     ///
     /// # Errors
     /// See these. It also fails if the URL names another kind of server.
+    #[compile_once]
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
         let scheme = url.split_once(':').map(|(scheme, _)| scheme.trim().to_ascii_lowercase());
         match scheme.as_deref() {
@@ -84,6 +89,7 @@ impl AnyDatabase {
     ///
     /// # Errors
     /// See [`Database::prepared`].
+    #[compile_once]
     pub async fn prepared(&self) -> Result<Vec<super::Prepared>, super::StatementError> {
         match self {
             Self::Postgres(database) => database.prepared().await,
@@ -95,6 +101,7 @@ impl AnyDatabase {
     ///
     /// # Errors
     /// See [`Database::resolve`].
+    #[compile_once]
     pub async fn resolve(&self, name: &str, is_commit: bool) -> Result<(), super::StatementError> {
         match self {
             Self::Postgres(database) => database.resolve(name, is_commit).await,

@@ -2,6 +2,7 @@
 
 use althing_engine_api::sync::Mutex;
 use althing_engines::sqlite::path_of;
+use althing_macros::compile_once;
 use async_trait::async_trait;
 use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::types::ValueRef;
@@ -22,6 +23,7 @@ impl Sqlite {
     ///
     /// # Errors
     /// The URL is invalid, or [`Database::open`] fails.
+    #[compile_once]
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
         /// Maximum idle connections. Few are needed, because only one can write at a time.
         const IDLE_MAX: usize = 4;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use althing_engine_api::sync::Mutex;
-use futures_util::FutureExt as _;
+use althing_macros::compile_once;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
@@ -123,6 +123,7 @@ pub struct Recent {
 ///
 /// # Errors
 /// The engine has no groups, or fails the request.
+#[compile_once]
 pub async fn list(althing: &Althing) -> Result<Vec<Entry>, Error> {
     let mut entries = Vec::new();
     for section in [&JOBS, &OTHERS] {
@@ -145,6 +146,7 @@ pub async fn list(althing: &Althing) -> Result<Vec<Entry>, Error> {
 ///
 /// # Errors
 /// The engine fails the request.
+#[compile_once]
 pub async fn drain(althing: &Althing, worker: &Entry) -> Result<(), Error> {
     althing.kv().write(Write::put(&worker.request_key, "").ttl(REQUEST_TTL)).await.map(drop)
 }
@@ -154,6 +156,7 @@ pub async fn drain(althing: &Althing, worker: &Entry) -> Result<(), Error> {
 ///
 /// # Errors
 /// The engine fails the request.
+#[compile_once]
 pub async fn is_drain_pending(althing: &Althing, worker: &Entry) -> Result<bool, Error> {
     Ok(worker.confirms && althing.kv().get(&worker.request_key).await?.is_some())
 }
@@ -285,13 +288,14 @@ impl Membership {
     pub(crate) async fn during<T>(self, work: impl Future<Output = T>) -> T {
         let result = tokio::select! {
             biased;
-            never = self.keep().boxed() => match never {},
+            never = self.keep() => match never {},
             result = work => result,
         };
-        self.leave().boxed().await;
+        self.leave().await;
         result
     }
 
+    #[compile_once]
     pub(crate) async fn keep(&self) -> Infallible {
         if !self.worker.is_listed {
             return pending().await;
@@ -311,6 +315,7 @@ impl Membership {
     }
 
     /// Leaves the list, unless the worker has another source there.
+    #[compile_once]
     async fn leave(self) {
         let Some(mut publisher) = Arc::into_inner(self.publisher) else { return };
         let Some(guard) = publisher.guard.get_mut().take() else { return };

@@ -25,6 +25,7 @@ use althing_engine_api::queue::{
     QueueGuarantees, Record, Stage, Subscription,
 };
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use althing_macros::compile_once;
 use async_trait::async_trait;
 use lapin::Channel;
 use tokio::sync::{Mutex, Semaphore};
@@ -47,6 +48,7 @@ const KEYED_DELAY_MAX: Duration = Duration::from_secs(60);
 const NO_DEDUPLICATION: &str = "RabbitMQ does not remember message IDs";
 
 /// Connects to RabbitMQ.
+#[compile_once]
 pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let plain = existing::Settings::take(url)?;
     let keyed_delay_max: Option<humantime::Duration> =

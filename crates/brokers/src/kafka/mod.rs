@@ -21,6 +21,7 @@ use althing_engine_api::queue::{
     MessageQueues, Outcome, Peeked, Purge, QueueGuarantees, Receipt, Record, Stage, Subscription,
 };
 use althing_engine_api::{EngineUrl, Error};
+use althing_macros::compile_once;
 use async_trait::async_trait;
 use tokio::sync::Notify;
 
@@ -36,6 +37,7 @@ const MESSAGE_BYTES_MAX: usize = 896 << 10;
 const NO_DEDUPLICATION: &str = "Kafka does not remember message IDs";
 
 /// Connects to Kafka.
+#[compile_once]
 pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let plain = existing::Settings::take(url)?;
     let client = Arc::new(Client::new(url, plain.is_some())?);

@@ -20,6 +20,7 @@ use althing_engine_api::queue::{
     Message, MessageQueues, Peeked, Purge, QueueGuarantees, Record, Stage, Subscription,
 };
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use althing_macros::compile_once;
 use async_trait::async_trait;
 use futures_util::future::{join_all, try_join_all};
 use serde_json::{Value, json};
@@ -38,6 +39,7 @@ use crate::broker::{self, Envelope, Waves};
 const OVERHEAD_BYTES: usize = 64 << 10;
 
 /// Connects to NATS.
+#[compile_once]
 pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let connector = Arc::new(Connector::new(url)?);
     let plain = existing::Settings::take(url)?;

@@ -7,6 +7,7 @@ use std::{fs, io};
 use althing::share::Side;
 use althing::work::Slots;
 use althing::{Althing, Error};
+use althing_macros::compile_once;
 use tokio::io::AsyncReadExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -51,6 +52,7 @@ impl Host {
     }
 
     /// Works for each submitter of the job `name`, until a drain or a stop.
+    #[compile_once]
     pub async fn visit(
         &self,
         althing: &Althing,

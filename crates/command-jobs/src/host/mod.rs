@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use althing::work::Worker;
+use althing_macros::compile_once;
 use althing_process::Runner;
 
 pub(crate) use self::executor::{Executor, Placement};
@@ -59,6 +60,7 @@ impl Host {
     }
 
     /// Runs tasks for the submitter at the standard streams, until it closes them or falls silent.
+    #[compile_once]
     pub async fn serve_standard_streams(self: &Arc<Self>) -> io::Result<()> {
         let link = Link::over_standard_streams()?;
         agent::serve(self, link, agent::Slots::OfSubmitter).await;

@@ -9,6 +9,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use althing_macros::compile_once;
 use althing_process::blocking;
 use althing_text::{Separator, printable_truncated, shell_quote};
 use futures_util::StreamExt as _;
@@ -83,6 +84,7 @@ impl Opened {
 
 impl Reader {
     /// Reads the headers, and all lists but the first.
+    #[compile_once]
     pub async fn open(&self, sources: Sources) -> Result<Opened, Invalid> {
         let reading = Reading {
             separator: self.separator,

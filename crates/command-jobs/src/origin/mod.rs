@@ -13,6 +13,7 @@ use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
 
 use althing::{Error, ErrorKind};
+use althing_macros::compile_once;
 use althing_process::blocking;
 use futures_util::TryStreamExt as _;
 use tokio::sync::watch;
@@ -65,6 +66,7 @@ impl Origin {
     }
 
     /// Reads the results of the job that this run continues.
+    #[compile_once]
     pub async fn recall(&self, job: &CommandJob, retries_failed: bool) -> Result<Earlier, Error> {
         let mut earlier = Earlier::default();
         let Some(status) = job.status().await? else { return Ok(earlier) };
@@ -137,6 +139,7 @@ impl Origin {
     }
 
     /// [Settles](Self::settle) each task as it finishes, until the job has stopped.
+    #[compile_once]
     pub async fn settle_all(self: &Arc<Self>, job: &CommandJob, id: u32) -> Result<(), Error> {
         if !self.rules.has_returns() && !self.blocks.as_ref().is_some_and(|it| it.is_stream()) {
             return Ok(());
@@ -149,6 +152,7 @@ impl Origin {
     }
 
     /// Tidies up after all results are settled. Fails if a returned file is missing.
+    #[compile_once]
     pub async fn finish(self: &Arc<Self>) -> Result<(), Error> {
         let origin = self.clone();
         blocking(move || origin.returns.finish()).await

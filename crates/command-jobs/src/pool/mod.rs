@@ -20,9 +20,10 @@ use althing::jobs::Status;
 use althing::share::Side;
 use althing::work::Worker;
 use althing::{Althing, Error};
+use althing_macros::compile_once;
 use althing_process::Runner;
 use althing_text::format_duration;
-use futures_util::future::{OptionFuture, try_join_all};
+use futures_util::future::{LocalBoxFuture, OptionFuture, try_join_all};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, TryStreamExt as _};
 use tokio::time::{Instant, timeout};
@@ -82,6 +83,7 @@ enum Ending {
 
 impl Sources {
     /// Adds the nodes of this allocation. Outside of one, or with `options`, workers are submitted.
+    #[compile_once]
     pub async fn add_slurm(
         &mut self,
         options: Option<&str>,
@@ -149,18 +151,23 @@ impl<'a> Pool<'a> {
         if self.status.phase.has_stopped() {
             return Ok(());
         }
+        let stopping = async {
+            stop.await;
+            self.stop.cancel();
+            Ok(())
+        };
+        tokio::try_join!(self.employ_all(sources), stopping).map(drop)
+    }
+
+    /// Returns a box, so that no caller compiles it again. `compile_once` needs a `Send` future.
+    fn employ_all<'f>(&'f self, sources: &'f Sources) -> LocalBoxFuture<'f, Result<(), Error>> {
         let logins =
             try_join_all(sources.logins.iter().map(|login| Box::pin(self.keep_employed(login))));
         let sbatch =
             try_join_all(sources.sbatch.iter().map(|sbatch| Box::pin(sbatch.follow_backlog(self))));
         let guests =
             try_join_all(sources.guests.iter().map(|address| Box::pin(self.welcome(address))));
-        let stopping = async {
-            stop.await;
-            self.stop.cancel();
-            Ok(())
-        };
-        tokio::try_join!(logins, sbatch, guests, stopping).map(drop)
+        Box::pin(async { tokio::try_join!(logins, sbatch, guests).map(drop) })
     }
 
     async fn keep_employed(&self, login: &Login) -> Result<(), Error> {

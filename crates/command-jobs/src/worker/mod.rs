@@ -18,6 +18,8 @@ use std::time::Duration;
 use althing::jobs::Status;
 use althing::share::Side;
 use althing::{Althing, Error, ErrorKind};
+use althing_macros::compile_once;
+use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::contact::{Contact, beside};
 pub(crate) use self::dispatcher::Site;
@@ -112,17 +114,12 @@ impl Machine {
         assignment: &Assignment,
         stop: impl Future<Output = ()>,
     ) -> Result<(), Error> {
-        let description = &assignment.description;
-        let work = async {
-            match &assignment.submitter {
-                None if description.needs_submitter() => self.visit(assignment).await,
-                Some(submitter) if description.files.is_some() => {
-                    self.work_over_link(assignment, submitter, stop).await
-                }
-                _ => self.work_directly(assignment, stop).await,
-            }
+        let stopped = CancellationToken::new();
+        let forward = async {
+            stop.await;
+            stopped.cancel();
         };
-        self.member.take_part(&assignment.status, Box::pin(work)).await
+        beside(self.work_until(assignment, &stopped), forward).await
     }
 
     /// Returns whether a command runs.
@@ -146,8 +143,29 @@ impl Machine {
     }
 
     /// Keeps this machine in the list of workers.
+    #[compile_once]
     pub async fn publish(&self) -> Infallible {
         self.member.publish().await
+    }
+
+    #[compile_once]
+    async fn work_until(
+        &self,
+        assignment: &Assignment,
+        stopped: &CancellationToken,
+    ) -> Result<(), Error> {
+        let stop = stopped.cancelled();
+        let description = &assignment.description;
+        let work = async {
+            match &assignment.submitter {
+                None if description.needs_submitter() => self.visit(assignment).await,
+                Some(submitter) if description.files.is_some() => {
+                    self.work_over_link(assignment, submitter, stop).await
+                }
+                _ => self.work_directly(assignment, stop).await,
+            }
+        };
+        self.member.take_part(&assignment.status, pin!(work)).await
     }
 
     async fn work_directly(

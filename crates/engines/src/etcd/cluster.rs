@@ -12,6 +12,7 @@ use althing_etcd_api::etcdserverpb::{
     Member, MemberListRequest, MemberListResponse, StatusRequest, StatusResponse,
 };
 use althing_etcd_client::{Client, Retry, member_list_rank, parse_alarm, reported_leader};
+use althing_macros::compile_once;
 use futures_util::future::{join, join_all};
 
 use super::connection::{Connection, client_from_url};
@@ -114,6 +115,7 @@ impl Cluster {
     ///
     /// # Errors
     /// No node lists the members, or reports its status. Some versions of etcd let only root ask.
+    #[compile_once]
     pub async fn status(&self) -> Result<Status, Error> {
         let endpoints = self.client.endpoints();
         let known = self.connections.lock().keys().chain(endpoints).cloned().collect();

@@ -4,6 +4,7 @@ use althing_engine_api::EngineUrl;
 use althing_engine_api::{Error, ErrorKind};
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_client::Retry;
+use althing_macros::compile_once;
 
 use super::connection::client_from_url;
 use super::store::{Store, create_revision_is, delete, get_key, get_prefix, mod_revision_is, put};
@@ -26,6 +27,7 @@ pub const WRITES_MAX: usize = 100;
 impl FencedRange {
     /// Takes over the range and fences the previous writer. Stores `identity` only if the range is
     /// new.
+    #[compile_once]
     pub async fn take_over(mut url: EngineUrl, identity: &str) -> Result<Self, Error> {
         let prefix = keys::take_prefix(&mut url);
         let store = Store::new(&client_from_url(&mut url)?);
@@ -70,6 +72,7 @@ impl FencedRange {
     }
 
     /// Writes at most [`WRITES_MAX`] entries atomically. Returns `false` if this writer is fenced.
+    #[compile_once]
     pub async fn write(&self, entries: &[(String, String)]) -> Result<bool, Error> {
         let puts =
             entries.iter().map(|(key, value)| put(&self.entry_key(key), value.as_bytes(), 0));
@@ -77,6 +80,7 @@ impl FencedRange {
     }
 
     /// Deletes at most [`WRITES_MAX`] entries, unless this writer is fenced.
+    #[compile_once]
     pub async fn delete(&self, keys: &[String]) -> Result<(), Error> {
         let deletes = keys.iter().map(|key| delete(&self.entry_key(key)));
         self.transact(Retry::Safe, deletes.collect()).await?;
@@ -84,6 +88,7 @@ impl FencedRange {
     }
 
     /// Returns all entries, or `None` if this writer is fenced.
+    #[compile_once]
     pub async fn read(&self) -> Result<Option<Vec<(String, String)>>, Error> {
         let range = Operation::RequestRange(get_prefix(&self.entry_key("")));
         let Some(found) = self.transact(Retry::Safe, vec![range]).await? else {
@@ -99,6 +104,7 @@ impl FencedRange {
 
     /// Returns what [`Self::bind`] has stored.
     #[doc(hidden)]
+    #[compile_once]
     pub async fn binding(&self, name: &str) -> Result<Option<String>, Error> {
         let found = self.store.range(get_key(&self.binding_key(name))).await?;
         Ok(found.kvs.first().map(|it| String::from_utf8_lossy(&it.value).into_owned()))
@@ -106,6 +112,7 @@ impl FencedRange {
 
     /// Stores a value apart from the entries. Returns `false` if this writer is fenced.
     #[doc(hidden)]
+    #[compile_once]
     pub async fn bind(&self, name: &str, value: &str) -> Result<bool, Error> {
         let write = put(&self.binding_key(name), value.as_bytes(), 0);
         Ok(self.transact(Retry::Safe, vec![write]).await?.is_some())

@@ -13,6 +13,7 @@ use althing_etcd_api::etcdserverpb::range_request::SortOrder;
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_api::etcdserverpb::{Compare, RangeRequest};
 use althing_etcd_client::Retry;
+use althing_macros::compile_once;
 
 use super::connection::client_from_url;
 use super::leases::{grant, parse_lease_id};
@@ -45,6 +46,7 @@ const MARKER_FENCED: &[u8] = b"forbidden";
 impl OptimisticStore {
     /// Connects to the cluster of a URL. Fails immediately if the user may not write commit
     /// markers.
+    #[compile_once]
     pub async fn open(url: &mut EngineUrl) -> Result<Self, Error> {
         let prefix = keys::take_prefix(url);
         let keys = Self { store: Store::new(&client_from_url(url)?), prefix };
@@ -53,6 +55,7 @@ impl OptimisticStore {
     }
 
     /// Returns the value and the mod revision of a key. The revision is zero if the key is absent.
+    #[compile_once]
     pub async fn get(&self, key: &str) -> Result<(Option<Vec<u8>>, i64), Error> {
         let found = self.store.range(get_key(&self.key(key))).await?;
         let found = found.kvs.into_iter().next();
@@ -60,6 +63,7 @@ impl OptimisticStore {
     }
 
     /// Returns whether every key of the read set still has its recorded revision.
+    #[compile_once]
     pub async fn is_read_set_unchanged(&self, changes: &ReadWriteSet) -> Result<bool, Error> {
         let read_set_conditions = self.read_set_conditions(changes);
         Ok(self.store.transact(Retry::Safe, read_set_conditions, vec![], vec![]).await?.succeeded)
@@ -68,6 +72,7 @@ impl OptimisticStore {
     /// Applies the write set unless the read set has changed, and returns whether it did. After
     /// `false` or an error, a delayed request can still commit until
     /// [`Self::fence_and_check_committed`] is called.
+    #[compile_once]
     pub async fn commit(&self, name: &str, changes: &ReadWriteSet) -> Result<bool, Error> {
         let marker = self.marker_key(name);
         let conditions = self.read_set_conditions(changes).chain([create_revision_is(&marker, 0)]);
@@ -82,6 +87,7 @@ impl OptimisticStore {
 
     /// Returns whether the named transaction has committed. If not, prevents it from ever
     /// committing.
+    #[compile_once]
     pub async fn fence_and_check_committed(&self, name: &str) -> Result<bool, Error> {
         let marker = self.marker_key(name);
         let is_absent = [create_revision_is(&marker, 0)];
@@ -100,6 +106,7 @@ impl OptimisticStore {
     /// how often that lease has expired. After enough hours, every key created up to the milestone
     /// is old enough, including the milestone. One long lease would not work, because etcd restarts
     /// every TTL when the leader changes.
+    #[compile_once]
     pub async fn prune_markers(&self, hours: u32) -> Result<bool, Error> {
         /// Maximum number of deletions per transaction, within etcd's limit of operations.
         const BATCH_MAX: i64 = 100;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
+use althing_macros::compile_once;
 use althing_replication::runtime::listener_set::Socket;
 use althing_replication::runtime::members::address;
 use althing_replication::runtime::recovery::{RecoveredNode, recover_identity};
@@ -104,6 +105,7 @@ impl Startup {
 
     /// Returns whether the cluster that this node would join has added a member at its address,
     /// and waits for its first start, in place of the stopped member in the folder `earlier`.
+    #[compile_once]
     pub async fn is_awaited(&self, earlier: &Path, listens_without_tls: bool) -> bool {
         let Ok(disk) = RealDisk::open(earlier) else { return false };
         let earlier = Store::identity(&disk).ok().flatten().map(|it| it.node);

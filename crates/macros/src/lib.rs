@@ -1,0 +1,151 @@
+//! The attribute [`macro@compile_once`]. This crate is a part of Althing, and not for direct use.
+
+use proc_macro::TokenStream;
+use quote::{ToTokens as _, format_ident, quote};
+use syn::visit_mut::{self, VisitMut};
+use syn::{
+    Error, Expr, FnArg, ItemFn, Lifetime, ParenthesizedGenericArguments, Pat, ReceiverKind,
+    ReturnType, Signature, TypeReference, Visibility, parse_macro_input, parse_quote,
+};
+
+/// Compiles the body of an `async fn` once, in its own crate.
+///
+/// The compiler treats an async body as inline code: each crate that awaits it compiles it again,
+/// with all that it awaits. With this attribute the function keeps its signature, and awaits a box
+/// that an ordinary function returns. A call then costs one allocation, so leave the attribute off
+/// the path of each message. The future must be `Send`, and is not `Sync`.
+///
+/// ```
+/// use althing_macros::compile_once;
+///
+/// struct Buffer(Vec<u8>);
+///
+/// impl Buffer {
+///     #[compile_once]
+///     async fn append(&mut self, text: &str) {
+///         let large = [0; 4096];
+///         std::future::ready(()).await;
+///         self.0.extend(text.bytes().chain(large));
+///     }
+/// }
+///
+/// // The state of the body is no part of the caller's future.
+/// assert!(size_of_val(&Buffer(Vec::new()).append("text")) < 100);
+/// ```
+///
+/// A generic function is refused, because its callers compile it in any case:
+///
+/// ```compile_fail
+/// #[althing_macros::compile_once]
+/// async fn greet(name: impl Send + 'static) {}
+/// ```
+#[proc_macro_attribute]
+pub fn compile_once(_: TokenStream, item: TokenStream) -> TokenStream {
+    let function = parse_macro_input!(item as ItemFn);
+    let Signature { asyncness, generics, inputs, .. } = &function.sig;
+    let is_generic = !generics.params.is_empty() || has_word(inputs, "impl");
+    if is_generic || asyncness.is_none() {
+        let message = "`compile_once` needs an `async fn` without generic parameters";
+        return Error::new_spanned(&function.sig, message).into_compile_error().into();
+    }
+    expand(function)
+}
+
+/// Returns three functions: the public one, the one that boxes, and the one with the body.
+fn expand(function: ItemFn) -> TokenStream {
+    let ItemFn { attrs, vis, mut sig, .. } = function.clone();
+    let arguments = name_arguments(&mut sig);
+    let boxing = boxing_signature(&sig);
+    let boxing_name = &boxing.ident;
+
+    // A nested function cannot name `Self`, so the helpers of a method are its siblings.
+    let is_method = sig.receiver().is_some() || has_word(&function.sig, "Self");
+    let scope = is_method.then(|| quote!(Self::));
+
+    // As a function, the body drops its arguments when it ends. A block would capture only some.
+    let body_name = format_ident!("{}_body", sig.ident);
+    let mut body = function;
+    body.sig.ident = body_name.clone();
+    body.vis = Visibility::Inherited;
+    body.attrs.retain(|attribute| attribute.path().is_ident("allow"));
+
+    let helpers = quote! {
+        #[inline(never)]
+        #boxing { Box::pin(#scope #body_name(#(#arguments),*)) }
+        #body
+    };
+    let call = quote!(#scope #boxing_name(#(#arguments),*).await);
+    if is_method {
+        quote!(#(#attrs)* #vis #sig { #call } #helpers).into()
+    } else {
+        quote!(#(#attrs)* #vis #sig { #helpers #call }).into()
+    }
+}
+
+/// Replaces each pattern of the signature with a plain name, and returns the names.
+fn name_arguments(signature: &mut Signature) -> Vec<Expr> {
+    let name = |(position, argument): (usize, &mut FnArg)| match argument {
+        FnArg::Receiver(receiver) => {
+            receiver.mutability = None;
+            let name = receiver.self_token;
+            parse_quote!(#name)
+        }
+        FnArg::Typed(typed) => {
+            let name = match &*typed.pat {
+                Pat::Ident(binding) => binding.ident.clone(),
+                _ => format_ident!("argument_{position}"),
+            };
+            *typed.pat = parse_quote!(#name);
+            parse_quote!(#name)
+        }
+    };
+    signature.inputs.iter_mut().enumerate().map(name).collect()
+}
+
+fn boxing_signature(public: &Signature) -> Signature {
+    let mut borrowing = public.clone();
+    BorrowForFuture.visit_signature_mut(&mut borrowing);
+
+    let name = format_ident!("{}_boxed", public.ident);
+    let inputs = borrowing.inputs;
+    let output = match borrowing.output {
+        ReturnType::Default => quote!(()),
+        ReturnType::Type(_, output) => output.into_token_stream(),
+    };
+    parse_quote! {
+        fn #name<'future>(#inputs)
+            -> ::std::pin::Pin<Box<dyn Future<Output = #output> + Send + 'future>>
+    }
+}
+
+fn has_word(code: &dyn quote::ToTokens, word: &str) -> bool {
+    let is_separator = |letter: char| !letter.is_alphanumeric() && letter != '_';
+    code.to_token_stream().to_string().split(is_separator).any(|found| found == word)
+}
+
+/// Writes `'future` for each elided lifetime.
+struct BorrowForFuture;
+
+impl VisitMut for BorrowForFuture {
+    fn visit_receiver_kind_mut(&mut self, kind: &mut ReceiverKind) {
+        if let ReceiverKind::Reference(_, lifetime, _) = kind {
+            lifetime.get_or_insert_with(|| parse_quote!('_));
+        }
+        visit_mut::visit_receiver_kind_mut(self, kind);
+    }
+
+    fn visit_type_reference_mut(&mut self, reference: &mut TypeReference) {
+        reference.lifetime.get_or_insert_with(|| parse_quote!('_));
+        visit_mut::visit_type_reference_mut(self, reference);
+    }
+
+    fn visit_lifetime_mut(&mut self, lifetime: &mut Lifetime) {
+        if lifetime.ident == "_" {
+            *lifetime = parse_quote!('future);
+        }
+    }
+
+    /// The lifetimes in `Fn(&T)` belong to each call.
+    fn visit_parenthesized_generic_arguments_mut(&mut self, _: &mut ParenthesizedGenericArguments) {
+    }
+}
