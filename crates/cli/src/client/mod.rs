@@ -5,10 +5,12 @@ mod errors;
 mod probe;
 mod stubs;
 
+use std::any::Any;
 use std::time::Duration;
 
 use althing::EngineUrl;
 use althing_etcd_client::{Error, Reason, Retry, Rotation};
+use futures_util::future::{BoxFuture, TryFutureExt as _};
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
@@ -34,6 +36,9 @@ pub(crate) struct Client {
     transport: Transport,
     etcd: althing_etcd_client::Client,
 }
+
+/// The message of any response.
+type AnyBody = Box<dyn Any + Send>;
 
 impl Client {
     /// Creates a client that tries `endpoints` in order. `timeout` covers a request over all of
@@ -92,11 +97,24 @@ impl Client {
     pub(crate) async fn call<T, F>(
         &self,
         effect: Effect,
-        request: impl Fn(Channel) -> F,
+        request: impl Fn(Channel) -> F + Sync,
     ) -> Result<T, Failure>
     where
-        F: Future<Output = Result<Response<T>, Status>>,
+        T: Send + 'static,
+        F: Future<Output = Result<Response<T>, Status>> + Send,
     {
+        let erase = |response: Response<T>| response.map(|body| Box::new(body) as AnyBody);
+        let body =
+            self.call_any(effect, &|channel| Box::pin(request(channel).map_ok(erase))).await?;
+        Ok(*body.downcast().expect("the response has the type that its request returns"))
+    }
+
+    /// The failover of all requests, which is compiled once because it knows none of their types.
+    async fn call_any<'a>(
+        &self,
+        effect: Effect,
+        request: &(dyn Fn(Channel) -> BoxFuture<'a, Result<Response<AnyBody>, Status>> + Sync),
+    ) -> Result<AnyBody, Failure> {
         let started = Instant::now();
         let retry = if effect == Effect::Read { Retry::Safe } else { Retry::Never };
         match self.etcd.call(retry, request).await {

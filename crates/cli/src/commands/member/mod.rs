@@ -119,9 +119,13 @@ pub(crate) async fn run(
 type Stub = ClusterClient<crate::transport::Channel>;
 
 /// Sends a membership change. If the response is lost, the change may have been applied.
-async fn send_change<T, F>(client: &Client, request: impl Fn(Stub) -> F) -> Result<T, Failure>
+async fn send_change<T, F>(
+    client: &Client,
+    request: impl Fn(Stub) -> F + Sync,
+) -> Result<T, Failure>
 where
-    F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+    T: Send + 'static,
+    F: Future<Output = Result<tonic::Response<T>, tonic::Status>> + Send,
 {
     let outcome = client.call(Effect::Write, |channel| request(ClusterClient::new(channel))).await;
     outcome.map_err(hint_if_outcome_unknown)

@@ -21,10 +21,11 @@ fn stub(channel: Channel) -> AuthClient<Channel> {
 /// Sends a write request. It is not retried if its outcome is unknown.
 async fn send_write<T, F>(
     client: &Client,
-    call: impl Fn(AuthClient<Channel>) -> F,
+    call: impl Fn(AuthClient<Channel>) -> F + Sync,
 ) -> Result<T, Failure>
 where
-    F: Future<Output = Result<Response<T>, Status>>,
+    T: Send + 'static,
+    F: Future<Output = Result<Response<T>, Status>> + Send,
 {
     let made = client.call(Effect::Write, |channel| call(stub(channel))).await;
     made.map_err(|failure| match failure.kind {
@@ -38,10 +39,11 @@ where
 /// Sends a read-only request, which is safe to retry.
 async fn send_read<T, F>(
     client: &Client,
-    call: impl Fn(AuthClient<Channel>) -> F,
+    call: impl Fn(AuthClient<Channel>) -> F + Sync,
 ) -> Result<T, Failure>
 where
-    F: Future<Output = Result<Response<T>, Status>>,
+    T: Send + 'static,
+    F: Future<Output = Result<Response<T>, Status>> + Send,
 {
     client.call(Effect::Read, |channel| call(stub(channel))).await
 }
