@@ -10,8 +10,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, Result, ensure};
 
 use crate::command::{bytes_of, succeeds, target_dir, text_of};
-use crate::notices;
 use crate::python::{GLIBC, build_portable_command};
+use crate::{notices, size};
 
 /// The package version, equal to the workspace version.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -41,6 +41,8 @@ fi
 /// Builds the binary and writes the packages to `packages` in cargo's target folder.
 pub(crate) fn run(root: &Path) -> Result<bool> {
     let program = build_portable_command(root)?;
+    size::check(&program)?;
+
     for made in build_packages(root, &program, &target_dir(root).join("packages"))? {
         println!("{}", made.display());
     }

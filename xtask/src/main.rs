@@ -21,6 +21,7 @@ mod picture;
 mod platforms;
 mod python;
 mod site;
+mod size;
 mod test;
 mod tidy;
 

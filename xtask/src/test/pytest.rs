@@ -13,6 +13,7 @@ use super::tally::Tally;
 use crate::command::{run_quietly, target_dir};
 use crate::cost::timed;
 use crate::python::{self, only_entry};
+use crate::size;
 
 /// The needs of some of these tests. `crates/python/tests/servers.py` skips those that lack one.
 pub(super) const SERVERS: [&str; 10] = [
@@ -47,6 +48,10 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
     let python = folder.path().join("bin/python");
     run_quietly(Command::new(tools.join("bin/python")).args(["-m", "venv"]).arg(folder.path()))?;
     run_quietly(Command::new(&python).args(["-m", "pip", "install", "--no-index"]).arg(wheel))?;
+    if is_soak && let Err(error) = size::check(&folder.path().join("bin/althing")) {
+        tally.fail("the size of the command", &format!("{error:#}"));
+    }
+
     // The package itself needs nothing else. The tests find pytest and celery among the tools.
     let packages = |environment: &Path| only_entry(&environment.join("lib"));
     let link = packages(&tools)?.join("site-packages").into_os_string().into_encoded_bytes();
