@@ -1,12 +1,12 @@
-//! The attribute [`macro@compile_once`]. This crate is a part of Althing, and not for direct use.
+//! Attributes that shorten the build of async code. This crate is a part of Althing, and not for
+//! direct use.
+
+mod function;
+mod trait_methods;
 
 use proc_macro::TokenStream;
-use quote::{ToTokens as _, format_ident, quote};
-use syn::visit_mut::{self, VisitMut};
-use syn::{
-    Error, Expr, FnArg, ItemFn, Lifetime, ParenthesizedGenericArguments, Pat, ReceiverKind,
-    ReturnType, Signature, TypeReference, Visibility, parse_macro_input, parse_quote,
-};
+use quote::format_ident;
+use syn::{Error, Expr, FnArg, Pat, Signature, parse_macro_input, parse_quote};
 
 /// Compiles the body of an `async fn` once, in its own crate.
 ///
@@ -41,45 +41,62 @@ use syn::{
 /// ```
 #[proc_macro_attribute]
 pub fn compile_once(_: TokenStream, item: TokenStream) -> TokenStream {
-    let function = parse_macro_input!(item as ItemFn);
-    let Signature { asyncness, generics, inputs, .. } = &function.sig;
-    let is_generic = !generics.params.is_empty() || has_word(inputs, "impl");
-    if is_generic || asyncness.is_none() {
-        let message = "`compile_once` needs an `async fn` without generic parameters";
-        return Error::new_spanned(&function.sig, message).into_compile_error().into();
-    }
-    expand(function)
+    let expanded = function::expand(parse_macro_input!(item));
+    expanded.unwrap_or_else(Error::into_compile_error).into()
 }
 
-/// Returns three functions: the public one, the one that boxes, and the one with the body.
-fn expand(function: ItemFn) -> TokenStream {
-    let ItemFn { attrs, vis, mut sig, .. } = function.clone();
-    let arguments = name_arguments(&mut sig);
-    let boxing = boxing_signature(&sig);
-    let boxing_name = &boxing.ident;
-
-    // A nested function cannot name `Self`, so the helpers of a method are its siblings.
-    let is_method = sig.receiver().is_some() || has_word(&function.sig, "Self");
-    let scope = is_method.then(|| quote!(Self::));
-
-    // As a function, the body drops its arguments when it ends. A block would capture only some.
-    let body_name = format_ident!("{}_body", sig.ident);
-    let mut body = function;
-    body.sig.ident = body_name.clone();
-    body.vis = Visibility::Inherited;
-    body.attrs.retain(|attribute| attribute.path().is_ident("allow"));
-
-    let helpers = quote! {
-        #[inline(never)]
-        #boxing { Box::pin(#scope #body_name(#(#arguments),*)) }
-        #body
-    };
-    let call = quote!(#scope #boxing_name(#(#arguments),*).await);
-    if is_method {
-        quote!(#(#attrs)* #vis #sig { #call } #helpers).into()
-    } else {
-        quote!(#(#attrs)* #vis #sig { #helpers #call }).into()
-    }
+/// Spares the compiler most of its work on an `#[async_trait]` block. Put it below that attribute.
+///
+/// `async_trait` gives each method bounds on its lifetimes. Under such bounds, the compiler forgets
+/// which types are `Send`, and walks through all of a driver's types again for each method
+/// (rust-lang/rust#157595). This attribute moves the bodies to inherent methods without bounds. A
+/// call costs no further allocation. The type must be of this crate.
+///
+/// ```
+/// use althing_macros::prove_send_once;
+/// use async_trait::async_trait;
+///
+/// #[async_trait]
+/// trait Append {
+///     async fn append(&mut self, text: &str, times: usize) -> usize;
+/// }
+///
+/// struct Buffer(String);
+///
+/// #[async_trait]
+/// #[prove_send_once]
+/// impl Append for Buffer {
+///     async fn append(&mut self, text: &str, times: usize) -> usize {
+///         self.0 += &text.repeat(times);
+///         self.0.len()
+///     }
+/// }
+///
+/// let mut buffer = Buffer("a".to_owned());
+/// let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+/// assert_eq!(buffer.append("bc", 2).as_mut().poll(&mut context), 5.into());
+/// ```
+///
+/// The other order of the attributes would have no effect, so it is refused:
+///
+/// ```compile_fail
+/// #[async_trait::async_trait]
+/// trait Idle {
+///     async fn idle(&self);
+/// }
+///
+/// struct Sleeper;
+///
+/// #[althing_macros::prove_send_once]
+/// #[async_trait::async_trait]
+/// impl Idle for Sleeper {
+///     async fn idle(&self) {}
+/// }
+/// ```
+#[proc_macro_attribute]
+pub fn prove_send_once(_: TokenStream, item: TokenStream) -> TokenStream {
+    let expanded = trait_methods::expand(parse_macro_input!(item));
+    expanded.unwrap_or_else(Error::into_compile_error).into()
 }
 
 /// Replaces each pattern of the signature with a plain name, and returns the names.
@@ -100,52 +117,4 @@ fn name_arguments(signature: &mut Signature) -> Vec<Expr> {
         }
     };
     signature.inputs.iter_mut().enumerate().map(name).collect()
-}
-
-fn boxing_signature(public: &Signature) -> Signature {
-    let mut borrowing = public.clone();
-    BorrowForFuture.visit_signature_mut(&mut borrowing);
-
-    let name = format_ident!("{}_boxed", public.ident);
-    let inputs = borrowing.inputs;
-    let output = match borrowing.output {
-        ReturnType::Default => quote!(()),
-        ReturnType::Type(_, output) => output.into_token_stream(),
-    };
-    parse_quote! {
-        fn #name<'future>(#inputs)
-            -> ::std::pin::Pin<Box<dyn Future<Output = #output> + Send + 'future>>
-    }
-}
-
-fn has_word(code: &dyn quote::ToTokens, word: &str) -> bool {
-    let is_separator = |letter: char| !letter.is_alphanumeric() && letter != '_';
-    code.to_token_stream().to_string().split(is_separator).any(|found| found == word)
-}
-
-/// Writes `'future` for each elided lifetime.
-struct BorrowForFuture;
-
-impl VisitMut for BorrowForFuture {
-    fn visit_receiver_kind_mut(&mut self, kind: &mut ReceiverKind) {
-        if let ReceiverKind::Reference(_, lifetime, _) = kind {
-            lifetime.get_or_insert_with(|| parse_quote!('_));
-        }
-        visit_mut::visit_receiver_kind_mut(self, kind);
-    }
-
-    fn visit_type_reference_mut(&mut self, reference: &mut TypeReference) {
-        reference.lifetime.get_or_insert_with(|| parse_quote!('_));
-        visit_mut::visit_type_reference_mut(self, reference);
-    }
-
-    fn visit_lifetime_mut(&mut self, lifetime: &mut Lifetime) {
-        if lifetime.ident == "_" {
-            *lifetime = parse_quote!('future);
-        }
-    }
-
-    /// The lifetimes in `Fn(&T)` belong to each call.
-    fn visit_parenthesized_generic_arguments_mut(&mut self, _: &mut ParenthesizedGenericArguments) {
-    }
 }

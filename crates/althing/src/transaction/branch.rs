@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::sync::Arc;
 
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use tokio::time::timeout;
 
@@ -187,6 +188,7 @@ impl<C: Connection> Drop for SqlBranch<C> {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl<C: Connection> Participant for SqlBranch<C> {
     fn id(&self) -> &BranchId {
         &self.id

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use althing_engine_api::sync::Mutex;
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
@@ -432,6 +433,7 @@ pub(super) trait Resolver: Send + Sync {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl<C: Connection> Resolver for DatabaseState<C> {
     fn name(&self) -> &str {
         &self.name

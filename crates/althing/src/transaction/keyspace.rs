@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use althing_engines::etcd::optimistic::{self, ReadWriteSet};
-use althing_macros::compile_once;
+use althing_macros::{compile_once, prove_send_once};
 use async_trait::async_trait;
 
 use super::branch::{BranchResult, Participant};
@@ -121,6 +121,7 @@ impl KeyspaceBranch {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Participant for KeyspaceBranch {
     fn id(&self) -> &BranchId {
         &self.id
@@ -188,6 +189,7 @@ impl Participant for KeyspaceBranch {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Resolver for KeyspaceState {
     fn name(&self) -> &str {
         &self.name

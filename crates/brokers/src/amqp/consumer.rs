@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use althing_engine_api::queue::{Claimed, ConsumerSettings, Outcome, Receipt, Subscription};
 use althing_engine_api::{Error, clock};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
@@ -112,6 +113,7 @@ impl State {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Subscription for Consumer {
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
         let deadline = clock::now() + wait;

@@ -25,7 +25,7 @@ use althing_engine_api::queue::{
     QueueGuarantees, Record, Stage, Subscription,
 };
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
-use althing_macros::compile_once;
+use althing_macros::{compile_once, prove_send_once};
 use async_trait::async_trait;
 use lapin::Channel;
 use tokio::sync::{Mutex, Semaphore};
@@ -263,6 +263,7 @@ impl RabbitMq {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl MessageQueues for RabbitMq {
     fn guarantees(&self) -> &QueueGuarantees {
         &self.guarantees

@@ -9,6 +9,7 @@ use althing_engine_api::engine::{
 };
 use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::{Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
@@ -57,6 +58,7 @@ impl Engine for Broker {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl WaitQueues for Broker {
     async fn grant(&self, _: Duration) -> Result<Lease, Error> {
         self.refuse("locks")
@@ -108,6 +110,7 @@ impl WaitQueues for Broker {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Entries for Broker {
     async fn read(&self, _: &str) -> Result<Option<Entry>, Error> {
         self.refuse("keys")

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use althing_engine_api::queue::GroupName;
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 
 use super::client::Client;
@@ -225,6 +226,7 @@ impl Group {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Log for Group {
     async fn load(&self) -> Result<(u64, Vec<u8>), Error> {
         self.state.load().await

@@ -21,7 +21,7 @@ use althing_engine_api::queue::{
     MessageQueues, Outcome, Peeked, Purge, QueueGuarantees, Receipt, Record, Stage, Subscription,
 };
 use althing_engine_api::{EngineUrl, Error};
-use althing_macros::compile_once;
+use althing_macros::{compile_once, prove_send_once};
 use async_trait::async_trait;
 use tokio::sync::Notify;
 
@@ -115,6 +115,7 @@ async fn is_complete(ledger: &Ledger<Group>) -> Result<bool, Error> {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl MessageQueues for Kafka {
     fn guarantees(&self) -> &QueueGuarantees {
         &self.guarantees
@@ -279,6 +280,7 @@ struct Consumer {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Subscription for Consumer {
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
         let claimed = self.ledger.claim(limit, &self.settings).await?;

@@ -19,6 +19,7 @@ use althing_engine_api::queue::{
 use althing_engine_api::support::consuming::log_burial;
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, clock};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -330,6 +331,7 @@ impl Consumer {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Subscription for Consumer {
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
         self.claim_with(limit, wait, ClaimOptions::new(&self.settings)).await

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use althing_engine_api::Error;
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
 use serde_json::json;
@@ -73,6 +74,7 @@ impl KeyedLog {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Log for KeyedLog {
     async fn load(&self) -> Result<(u64, Vec<u8>), Error> {
         let link = self.connector.link().await?;

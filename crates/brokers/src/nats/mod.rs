@@ -20,7 +20,7 @@ use althing_engine_api::queue::{
     Message, MessageQueues, Peeked, Purge, QueueGuarantees, Record, Stage, Subscription,
 };
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
-use althing_macros::compile_once;
+use althing_macros::{compile_once, prove_send_once};
 use async_trait::async_trait;
 use futures_util::future::{join_all, try_join_all};
 use serde_json::{Value, json};
@@ -168,6 +168,7 @@ impl Nats {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl MessageQueues for Nats {
     fn guarantees(&self) -> &QueueGuarantees {
         &self.guarantees

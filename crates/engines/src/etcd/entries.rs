@@ -9,6 +9,7 @@ use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_api::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use althing_etcd_api::mvccpb::KeyValue;
 use althing_etcd_client::Retry;
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
@@ -21,6 +22,7 @@ use super::store::{
 use super::wait_queues::PAGE_KEYS_MAX;
 
 #[async_trait]
+#[prove_send_once]
 impl Entries for Etcd {
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
         let key = format!("{}{key}", self.prefix);

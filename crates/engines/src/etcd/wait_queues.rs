@@ -19,6 +19,7 @@ use althing_etcd_api::etcdserverpb::{
 use althing_etcd_api::mvccpb::KeyValue;
 use althing_etcd_api::mvccpb::event::EventType;
 use althing_etcd_client::Retry;
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -210,6 +211,7 @@ impl Etcd {
 const CONDITIONAL_ATTEMPTS_MAX: u32 = 4;
 
 #[async_trait]
+#[prove_send_once]
 impl WaitQueues for Etcd {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         self.leases.grant(ttl, 0).await

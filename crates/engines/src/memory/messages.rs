@@ -14,6 +14,7 @@ use althing_engine_api::support::consuming::claim_or_wait;
 use althing_engine_api::support::cursor::Cursor;
 use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_engine_api::{Error, clock};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -59,6 +60,7 @@ impl Queues {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl MessageQueues for Queues {
     fn guarantees(&self) -> &QueueGuarantees {
         &GUARANTEES
@@ -202,6 +204,7 @@ struct Consumer {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Subscription for Consumer {
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
         claim_or_wait(self, &self.settings, limit, wait).await

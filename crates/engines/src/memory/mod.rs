@@ -20,6 +20,7 @@ use althing_engine_api::engine::{
 };
 use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::{BoxFuture, select_all};
 use tokio::sync::watch;
@@ -118,6 +119,7 @@ impl Engine for Memory {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl WaitQueues for Memory {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         Ok(self.lock_state().await.grant(ttl))
@@ -195,6 +197,7 @@ impl WaitQueues for Memory {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Entries for Memory {
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
         Ok(self.lock_state().await.read(key))

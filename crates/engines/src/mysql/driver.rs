@@ -7,6 +7,7 @@ use std::time::Duration;
 use althing_engine_api::support::login::Login;
 use althing_engine_api::{EngineUrl, Host};
 use althing_engine_api::{Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, OptsBuilder, Params};
@@ -141,6 +142,7 @@ impl MySql {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Driver for MySql {
     type Connection = Conn;
 

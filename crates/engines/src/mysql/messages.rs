@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use althing_engine_api::queue::{BATCH_BYTES_MAX, MessageQueues};
 use althing_engine_api::{Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 
 use super::driver::MySql;
@@ -43,6 +44,7 @@ struct Procedures {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl MessageRoutines for Procedures {
     fn is_outdated(&self) -> bool {
         self.version < 3

@@ -29,6 +29,7 @@ use althing_engine_api::EngineUrl;
 use althing_engine_api::Error;
 use althing_engine_api::engine::{Engine, Guarantees, Obstruction};
 use althing_engine_api::queue::MessageQueues;
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -93,6 +94,7 @@ pub(crate) fn statements(url: &mut EngineUrl) -> Result<Arc<dyn Statements>, Err
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Server for StoredProcedures {
     type ChangeWaiter = Subscription;
 

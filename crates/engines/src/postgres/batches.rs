@@ -2,6 +2,7 @@
 
 use althing_engine_api::Error;
 use althing_engine_api::engine::{Entry, Write, Written};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 
 use super::schema::Schema;
@@ -9,6 +10,7 @@ use crate::sql::requests::ttl_micros;
 use crate::sql::{Batches, Value, encode_condition};
 
 #[async_trait]
+#[prove_send_once]
 impl Batches for Schema {
     async fn read(&self, keys: &[String]) -> Result<Vec<Option<Entry>>, Error> {
         let wanted = Value::Texts(keys.iter().cloned().map(Some).collect());

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use althing_engine_api::support::login::Login;
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use tokio::task::AbortHandle;
 use tokio_postgres::config::{Host, TargetSessionAttrs};
@@ -247,6 +248,7 @@ impl Drop for PoolConnection {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Driver for Postgres {
     type Connection = PoolConnection;
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use althing_engine_api::Error;
 use althing_engine_api::queue::MessageQueues;
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 
 use super::notifier::Notifier;
@@ -31,6 +32,7 @@ struct Functions {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl MessageRoutines for Functions {
     fn is_outdated(&self) -> bool {
         self.version < 3

@@ -39,6 +39,7 @@ use althing_engine_api::EngineUrl;
 use althing_engine_api::engine::{Engine, Guarantees, Obstruction, Wakes};
 use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::{Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -118,6 +119,7 @@ struct OutboxConnections {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Statements for OutboxConnections {
     async fn run(&self, statement: String, arguments: Vec<Value>) -> Result<Vec<Row>, Error> {
         Statements::run(&self.pool, statement, arguments).await
@@ -155,6 +157,7 @@ fn take_advisory_mode(url: &mut EngineUrl) -> Result<bool, Error> {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Server for StoredFunctions {
     type ChangeWaiter = Subscription;
 

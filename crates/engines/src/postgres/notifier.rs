@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use althing_engine_api::engine::Wakes;
 use althing_engine_api::sync::Mutex;
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -67,6 +68,7 @@ impl Notifier {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Wakeups for Notifier {
     fn wakes(&self) -> Wakes {
         if self.listener.has_channel() { Wakes::Told } else { Wakes::Asks(SAFETY_POLL) }

@@ -3,6 +3,7 @@
 use althing_engine_api::Error;
 use althing_engine_api::engine::{Condition, Entries, Entry, ListedKey, Page, Write, Written};
 use althing_engine_api::support::batch::split;
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
@@ -10,6 +11,7 @@ use super::Redis;
 use super::wait_queues::microseconds;
 
 #[async_trait]
+#[prove_send_once]
 impl Entries for Redis {
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
         let found: Vec<RawEntry> = self.server.run_script("read", key).await?;

@@ -14,6 +14,7 @@ use althing_engine_api::queue::{
 use althing_engine_api::support::consuming::{claim_or_wait, log_burial};
 use althing_engine_api::support::cursor::Cursor;
 use althing_engine_api::{Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use redis::{FromRedisValue, RedisWrite, Script, ToRedisArgs};
@@ -64,6 +65,7 @@ fn parse_groups(names: &[String]) -> Result<Vec<GroupName>, Error> {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl MessageQueues for Queues {
     fn guarantees(&self) -> &QueueGuarantees {
         &GUARANTEES
@@ -270,6 +272,7 @@ type StoredRecord = (u64, String, Vec<u8>, String, Option<Vec<u8>>);
 type StoredPeek = (u64, u64, Option<u64>, u32, String, Vec<u8>, bool, Option<String>, String);
 
 #[async_trait]
+#[prove_send_once]
 impl Subscription for Consumer {
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
         claim_or_wait(self, &self.settings, limit, wait).await

@@ -7,6 +7,7 @@ use althing_engine_api::engine::{
     Access, Claim, Kind, Lease, Member, QueuePosition, Resource, Token, WaitQueues,
 };
 use althing_engine_api::{Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
@@ -19,6 +20,7 @@ pub(super) const LEASE_MIN: Duration = Duration::from_millis(500);
 pub(super) const LEASE_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 #[async_trait]
+#[prove_send_once]
 impl WaitQueues for Redis {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         let ttl = ttl.clamp(LEASE_MIN, LEASE_MAX);

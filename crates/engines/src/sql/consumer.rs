@@ -13,6 +13,7 @@ use althing_engine_api::queue::{
 };
 use althing_engine_api::support::consuming::{claim_or_wait, log_burial};
 use althing_engine_api::sync::Mutex;
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
@@ -112,6 +113,7 @@ fn read_receipt(row: &Row) -> Result<Receipt, Error> {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Subscription for Consumer {
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
         claim_or_wait(self, &self.settings, limit, wait).await

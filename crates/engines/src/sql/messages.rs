@@ -28,6 +28,7 @@ use althing_engine_api::queue::{
 };
 use althing_engine_api::support::cursor::Cursor;
 use althing_engine_api::{Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 
 use super::consumer::Consumer;
@@ -82,6 +83,7 @@ pub(crate) trait Wakeups: fmt::Debug + Send + Sync + 'static {
 pub(crate) struct LocalWakeups(Arc<Subscriptions>);
 
 #[async_trait]
+#[prove_send_once]
 impl Wakeups for LocalWakeups {
     fn wakes(&self) -> Wakes {
         Wakes::Asks(POLL_INTERVAL)
@@ -155,6 +157,7 @@ pub(super) fn take_message(row: &mut Row, column: usize) -> Result<Message, Erro
 }
 
 #[async_trait]
+#[prove_send_once]
 impl MessageQueues for Queues {
     fn guarantees(&self) -> &QueueGuarantees {
         &self.guarantees

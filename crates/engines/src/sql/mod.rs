@@ -44,6 +44,7 @@ use althing_engine_api::engine::{
 use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::support::batch::{concurrently, split};
 use althing_engine_api::{Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
@@ -250,6 +251,7 @@ impl<S: Server> Engine for Database<S> {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl<S: Server> WaitQueues for Database<S> {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         let id = new_lease_id();
@@ -375,6 +377,7 @@ impl<S: Server> WaitQueues for Database<S> {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl<S: Server> Entries for Database<S> {
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
         Ok(self.read_entries(key, key, true).await?.0.pop())

@@ -32,6 +32,7 @@ use althing_engine_api::engine::{
 };
 use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::{Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 
 pub use self::connections::{ClosedForFork, close_for_fork};
@@ -133,6 +134,7 @@ fn guarantees(path: &str, is_on_network_fs: bool) -> Guarantees {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Server for SqliteServer {
     type ChangeWaiter = Subscription;
 

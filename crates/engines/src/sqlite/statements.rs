@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{EngineUrl, Error};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use rusqlite::Connection;
 use tokio::task::spawn_blocking;
@@ -31,6 +32,7 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Statements>, Error> 
 struct Shared(Arc<Mutex<Connection>>);
 
 #[async_trait]
+#[prove_send_once]
 impl Statements for Shared {
     async fn run(&self, statement: String, arguments: Vec<Value>) -> Result<Vec<Row>, Error> {
         let connection = self.0.clone();

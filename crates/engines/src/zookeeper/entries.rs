@@ -8,6 +8,7 @@
 
 use althing_engine_api::Error;
 use althing_engine_api::engine::{Condition, Entries, Entry, ListedKey, Page, Write, Written};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::future::{join, join3};
@@ -20,6 +21,7 @@ use super::nodes::decode;
 use super::wait_queues::wait_for_any;
 
 #[async_trait]
+#[prove_send_once]
 impl Entries for ZooKeeper {
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
         let path = self.paths.entry(key);

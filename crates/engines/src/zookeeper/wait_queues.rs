@@ -8,6 +8,7 @@ use althing_engine_api::engine::{
     Access, Claim, Kind, Lease, Member, QueuePosition, Resource, Token, WaitQueues,
 };
 use althing_engine_api::{Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::future::{FutureExt as _, join, select_all, try_join_all};
@@ -23,6 +24,7 @@ use super::nodes::{MemberNode, decode};
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[async_trait]
+#[prove_send_once]
 impl WaitQueues for ZooKeeper {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         self.leases.grant(&self.ensemble, ttl).await

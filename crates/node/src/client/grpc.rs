@@ -15,6 +15,8 @@ use super::range_stream::RangeChunks;
 use super::response_memory::LargeResponseMarker;
 use super::{Api, response_size};
 
+type SnapshotChunks = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
+
 /// Implements a gRPC service. Each listed method calls the `Api` handler of its name, and `with`
 /// names another function that wraps the response. The methods with streams follow in full.
 macro_rules! service {
@@ -26,6 +28,7 @@ macro_rules! service {
         $($streams:tt)*
     ) => {
         #[tonic::async_trait]
+        #[althing_macros::prove_send_once]
         impl $service for Api {
             $(async fn $name(
                 &self,
@@ -87,12 +90,12 @@ service! {
     move_leader(MoveLeaderRequest) -> MoveLeaderResponse,
     downgrade(DowngradeRequest) -> DowngradeResponse;
 
-    type SnapshotStream = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
+    type SnapshotStream = SnapshotChunks;
 
     async fn snapshot(
         &self,
         request: Request<pb::SnapshotRequest>,
-    ) -> Result<Response<Self::SnapshotStream>, Status> {
+    ) -> Result<Response<SnapshotChunks>, Status> {
         let format = super::snapshot::requested_format(request.metadata().as_ref());
         let stream = self.snapshot(Credentials::from_grpc(&request), format).await?;
         Ok(Response::new(Box::pin(stream)))

@@ -13,6 +13,7 @@ use althing_core::{
     Ballot, ClusterId, Configuration, Entry, Index, LogId, NodeId, Payload, Record,
 };
 use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_macros::prove_send_once;
 use althing_storage::{
     Identity, OpenError, OpenedStore, Options, RealDisk, SnapshotError, SnapshotStore, Store, Wal,
 };
@@ -332,6 +333,7 @@ fn log_failed_error() -> Error {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl DecisionLog for FileLog {
     fn log_id(&self) -> u64 {
         self.log_id

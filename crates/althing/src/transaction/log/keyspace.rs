@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use althing_engines::etcd::fenced_range::{FencedRange, WRITES_MAX};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 
 use super::writer::{BatchWriter, EntryStore, Failure, parse_entry};
@@ -42,6 +43,7 @@ fn taken_over_error() -> Error {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl DecisionLog for KeyspaceLog {
     fn log_id(&self) -> u64 {
         self.log_id

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use althing_engine_api::queue::{Counts, Feature, GroupName, Message};
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use lapin::options::QueueDeclareOptions;
 use lapin::types::{FieldTable, ShortString};
@@ -126,6 +127,7 @@ impl Shared {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Broker for Queues {
     type Source = Reader;
 

@@ -11,6 +11,7 @@ use althing_engine_api::backoff::Backoff;
 use althing_engine_api::queue::{GroupName, Message};
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind, clock};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::{FutureExt as _, StreamExt as _};
 use lapin::message::Delivery;
@@ -382,6 +383,7 @@ impl Task {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Source for Reader {
     type Handle = Tag;
 

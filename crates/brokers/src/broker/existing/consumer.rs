@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use althing_engine_api::queue::{Claimed, GroupName, Message, Outcome, Receipt, Subscription};
 use althing_engine_api::{Error, clock};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use tokio::time::timeout;
 
@@ -96,6 +97,7 @@ impl<S: Source> Consumer<S> {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl<S: Source> Subscription for Consumer<S> {
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
         self.holdings.claim(limit, wait).await

@@ -28,6 +28,7 @@ use althing_engine_api::queue::{
     QueueGuarantees, Record, Stage, Subscription,
 };
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 
 use self::consumer::Consumer;
@@ -164,6 +165,7 @@ fn refuse_dead<T>() -> Result<T, Error> {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl<B: Broker> MessageQueues for Existing<B> {
     fn guarantees(&self) -> &QueueGuarantees {
         &self.guarantees

@@ -14,6 +14,7 @@ use std::time::Duration;
 use althing_engine_api::queue::{GroupName, Message};
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind, clock};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::base_consumer::PartitionQueue;
@@ -100,6 +101,7 @@ fn stopped() -> Error {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Source for Member {
     type Handle = Position;
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use althing_engine_api::queue::{Counts, Feature, GroupName, Message};
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use rdkafka::consumer::BaseConsumer;
 
@@ -99,6 +100,7 @@ fn missing(topic: &str) -> Error {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Broker for Topics {
     type Source = Member;
 

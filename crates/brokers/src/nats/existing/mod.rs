@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use althing_engine_api::queue::{Counts, GroupName, Message, QueueGuarantees};
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -178,6 +179,7 @@ async fn limit<T>(
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Broker for Streams {
     type Source = Reader;
 

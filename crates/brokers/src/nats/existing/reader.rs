@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use althing_engine_api::queue::{GroupName, Message};
 use althing_engine_api::{Error, clock};
+use althing_macros::prove_send_once;
 use async_nats::HeaderMap;
 use async_trait::async_trait;
 use percent_encoding::percent_decode_str;
@@ -216,6 +217,7 @@ impl Task {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Source for Reader {
     type Handle = Reply;
 

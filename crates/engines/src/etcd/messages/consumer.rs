@@ -14,6 +14,7 @@ use althing_engine_api::support::consuming::{claim_or_wait, log_burial};
 use althing_engine_api::{Error, clock};
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_api::etcdserverpb::{RangeRequest, RangeResponse};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
@@ -64,6 +65,7 @@ impl fmt::Debug for Consumer {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Subscription for Consumer {
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
         claim_or_wait(self, &self.settings, limit, wait).await

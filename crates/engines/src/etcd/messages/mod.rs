@@ -27,6 +27,7 @@ use althing_engine_api::queue::{
 };
 use althing_etcd_api::etcdserverpb::RangeRequest;
 use althing_etcd_client::Retry;
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 
 use self::consumer::{Consumer, live_consumers};
@@ -84,6 +85,7 @@ impl Queues {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl MessageQueues for Queues {
     fn guarantees(&self) -> &QueueGuarantees {
         &GUARANTEES

@@ -77,6 +77,7 @@ use althing_engine_api::engine::{
 use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind, clock};
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::{BoxFuture, FutureExt as _, join, join_all, select_all};
 
@@ -217,6 +218,7 @@ impl Engine for Advisory {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl WaitQueues for Advisory {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         let sent = clock::now();
@@ -415,6 +417,7 @@ impl WaitQueues for Advisory {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl Entries for Advisory {
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
         self.rows.read(key).await

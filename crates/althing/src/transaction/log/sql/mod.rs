@@ -19,6 +19,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use althing_engine_api::sync::Mutex;
+use althing_macros::prove_send_once;
 use async_trait::async_trait;
 
 use super::writer::{BatchWriter, EntryStore, Failure, invalid_entry_error, parse_entry};
@@ -112,6 +113,7 @@ althing_engine_api::debug_fields!(SqlLog, member);
 althing_engine_api::debug_fields!(Member, log_id, statements);
 
 #[async_trait]
+#[prove_send_once]
 impl DecisionLog for SqlLog {
     fn log_id(&self) -> u64 {
         self.member.log_id
@@ -180,6 +182,7 @@ impl Member {
 }
 
 #[async_trait]
+#[prove_send_once]
 impl EntryStore for Member {
     const BATCH_MAX: usize = 256;
 
