@@ -42,6 +42,7 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
     (&["althing-consensus", "althing-storage", "althing-tls"], &["althing-replication"]),
     (&["althing-replication"], &["althing-node"]),
     (&["althing-macros"], &["althing-brokers", "althing-etcd-client", "althing-node"]),
+    (&["althing-spawn"], &["althing-brokers", "althing-process", "althing-replication"]),
     (&["althing-os"], &["althing-process"]),
     (&["althing-process"], &["althing-conformance", "althing-python"]),
     (&["althing-testbed"], &["althing-ring", "althing-sim"]),

@@ -15,21 +15,21 @@ pub(crate) fn spawn(home: &Handle, work: impl Future<Output = ()> + Send + 'stat
     let pending = Arc::new(Mutex::new(Some(work)));
     let take = |pending: &Mutex<Option<_>>| pending.lock().take();
     let for_home = pending.clone();
-    let task = home.spawn(async move {
+    let task = home.spawn(althing_spawn::boxed(async move {
         if let Some(work) = take(&for_home) {
             work.await;
         }
-    });
+    }));
     let Ok(here) = Handle::try_current() else { return };
     // A runtime that has shut down cancels a new task before it starts.
     let delay = if task.is_finished() { Duration::ZERO } else { START_TIMEOUT };
     if here.id() != home.id() || task.is_finished() {
-        here.spawn(async move {
+        here.spawn(althing_spawn::boxed(async move {
             tokio::time::sleep(delay).await;
             if let Some(work) = take(&pending) {
                 work.await;
             }
-        });
+        }));
     }
 }
 

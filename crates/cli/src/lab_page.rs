@@ -61,7 +61,7 @@ pub(crate) fn serve(page: Page, listener: TcpListener) -> Result<String, Failure
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let routes = Router::new().route("/", get(Html(page.html)));
-        tokio::spawn(
+        althing_spawn::task(
             axum::serve(tokio::net::TcpListener::from_std(listener)?, routes).into_future(),
         );
         Ok(format!("http://{address}/"))

@@ -33,7 +33,7 @@ impl MetricsArguments {
 /// Starts to watch this process.
 pub(crate) fn install() -> Result<&'static Monitor, Failure> {
     let monitor = Monitor::install()?;
-    tokio::spawn(monitor.clone().beat());
+    althing_spawn::task(monitor.clone().beat());
     Ok(MONITOR.get_or_init(|| monitor))
 }
 
@@ -45,6 +45,6 @@ pub(crate) fn current() -> Option<&'static Monitor> {
 pub(crate) fn follow(althing: &Althing) {
     static FIRST: Once = Once::new();
     if let Some(monitor) = current() {
-        FIRST.call_once(|| drop(tokio::spawn(monitor.clone().follow(althing.clone()))));
+        FIRST.call_once(|| drop(althing_spawn::task(monitor.clone().follow(althing.clone()))));
     }
 }

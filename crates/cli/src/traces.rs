@@ -59,7 +59,7 @@ impl Traces {
     /// Flushes the remaining spans and stops the exporter.
     pub(crate) async fn shutdown(self) {
         let Some(provider) = self.0 else { return };
-        let ended = tokio::task::spawn_blocking(move || provider.shutdown()).await;
+        let ended = althing_spawn::blocking_task(move || provider.shutdown()).await;
         if let Ok(Err(error)) = ended {
             tracing::warn!("cannot flush the remaining traces: {error}");
         }

@@ -50,7 +50,7 @@ impl CommandWorker {
         let stops = Stops::listen()?;
         if let Some(monitor) = crate::monitoring::current() {
             let slots = worker.slots().clone();
-            tokio::spawn(async move {
+            althing_spawn::task(async move {
                 slots.draining().await;
                 monitor.set_stopping();
             });

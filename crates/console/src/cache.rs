@@ -85,8 +85,8 @@ impl Cache {
             let read = read(known.data.map(|it| it.0));
             let sender = sender.clone();
             // The read goes on if this viewer leaves, and its end is recorded even if it panics.
-            tokio::spawn(async move {
-                let result = tokio::spawn(in_time(read)).await.unwrap_or_else(|_| {
+            althing_spawn::task(async move {
+                let result = althing_spawn::task(in_time(read)).await.unwrap_or_else(|_| {
                     Err(Error::new(ErrorKind::Server, "the console has a bug; see its log"))
                 });
                 sender.send_modify(|slot| slot.finish(now, result));

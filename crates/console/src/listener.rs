@@ -63,7 +63,7 @@ impl Listener {
             let _ = stream.set_nodelay(true);
             let app = app.clone();
             let tls = self.tls.clone();
-            tokio::spawn(async move {
+            althing_spawn::task(async move {
                 if let Some(tls) = tls {
                     if let Ok(Ok(stream)) = timeout(CLIENT_TIMEOUT, tls.accept(stream)).await {
                         converse(app, stream, peer).await;

@@ -157,7 +157,7 @@ async fn start(url: &mut EngineUrl) -> Result<(EmbeddedNode, SocketAddr), Error>
         let own = more.plain_client.first().unwrap_or(&listeners.client);
         let address = own.local_addr().map_err(listen_error)?;
         // Recovery does blocking I/O, and takes long with a large log.
-        let starting = tokio::task::spawn_blocking(|| Node::start_with(settings, listeners, more));
+        let starting = althing_spawn::blocking_task(|| Node::start_with(settings, listeners, more));
         match starting.await.expect("`Node::start_with` does not panic") {
             Ok(node) => return Ok((EmbeddedNode::new(node), address)),
             Err(NodeError::Open(OpenError::InUse { process, .. }))

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use althing_keyspace::{Command, Member, Principal};
 use althing_replication::runtime::Clock;
+use althing_spawn::JoinSetExt as _;
 use tokio::task::JoinSet;
 
 use crate::handle::Handle;
@@ -18,12 +19,12 @@ const TERM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Spawns the background tasks of a node. Dropping the set aborts them.
 pub(crate) fn spawn_tasks(settings: Settings, handle: &Handle) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    tasks.spawn(auto_compact(settings.retention, Clock::start(), handle.clone()));
+    tasks.spawn_boxed(auto_compact(settings.retention, Clock::start(), handle.clone()));
     if let Some(password) = settings.root_password.clone() {
-        tasks.spawn(enable_auth(password, handle.clone()));
+        tasks.spawn_boxed(enable_auth(password, handle.clone()));
     }
     let publish = publish_member(settings, handle.clone());
-    tasks.spawn(async {
+    tasks.spawn_boxed(async {
         publish.await;
         // Start scripts wait for these words of etcd.
         tracing::info!("ready to serve client requests");

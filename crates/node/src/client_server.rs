@@ -64,14 +64,14 @@ impl ClientServer {
             client::serve(listeners, port, build, shutdown).await;
         };
         if threads == 0 {
-            return Ok(Self::OnConsensusThread(tokio::spawn(serve)));
+            return Ok(Self::OnConsensusThread(althing_spawn::task(serve)));
         }
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads)
             .thread_name("althing-client")
             .enable_all()
             .build()?;
-        let task = runtime.spawn(serve);
+        let task = runtime.spawn(althing_spawn::boxed(serve));
         Ok(Self::OnSeparateRuntime(Some(runtime), task))
     }
 

@@ -15,7 +15,7 @@ impl CompactedHash {
         if last.as_ref().is_none_or(|(_, hash)| hash.has_changed().is_err()) {
             let (sender, hash) = watch::channel(None);
             *last = Some((revision, hash));
-            tokio::task::spawn_blocking(move || {
+            althing_spawn::blocking_task(move || {
                 sender.send_replace(before.hash_of_keys(revision).ok())
             });
         }

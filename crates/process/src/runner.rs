@@ -60,7 +60,7 @@ impl Runner {
 
     /// Starts the watchdog.
     pub fn new(stops: Stops) -> io::Result<Self> {
-        tokio::spawn(reap_orphans());
+        althing_spawn::task(reap_orphans());
         Ok(Self { watchdog: Watchdog::start()?, stops })
     }
 

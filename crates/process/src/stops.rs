@@ -46,7 +46,7 @@ impl Stops {
     pub fn listen() -> Result<Self, ListenError> {
         let mut signals = Signals::listen()?;
         let (sender, receiver) = watch::channel((StopCount::default(), Signal::TERM));
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             while !sender.is_closed() {
                 let signal = signals.received().await;
                 sender.send_if_modified(|(count, latest)| {

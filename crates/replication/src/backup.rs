@@ -11,7 +11,6 @@ use althing_storage::OpenError;
 use crc32c::{Crc32cReader, Crc32cWriter};
 use tempfile::NamedTempFile;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
-use tokio::task::spawn_blocking;
 
 use crate::applier::command_of;
 use crate::runtime::Settings;
@@ -40,7 +39,7 @@ impl<M: StateMachine> Replicated<M> {
         let state = state.read_owned().await;
         self.node.host.fault.get().cloned().map_or(Ok(()), Err)?;
         let file = file.as_ref().to_owned();
-        let written = spawn_blocking(move || write_backup(state, &file)).await;
+        let written = althing_spawn::blocking_task(move || write_backup(state, &file)).await;
         written.map_err(|error| Error::new(ErrorKind::Storage, error))?
     }
 

@@ -44,7 +44,8 @@ pub(crate) async fn start<M: StateMachine>(
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(Error::of_node)?;
         // A task is polled without the system call that precedes each poll of `block_on`.
-        let outcome = runtime.block_on(runtime.spawn(run(config, stop, ready)));
+        let outcome =
+            runtime.block_on(runtime.spawn(althing_spawn::boxed(run(config, stop, ready))));
         outcome.map_err(|error| Error::new(ErrorKind::Stopped, error))?
     };
     let thread = thread::Builder::new().name("althing-node".into());
@@ -71,7 +72,7 @@ async fn run<M: StateMachine>(
     };
     let host = node.host.clone();
     let committed = runtime.recovered.committed;
-    tokio::spawn(async move {
+    althing_spawn::task(async move {
         node.handle.replayed(committed).await;
         // The caller may have stopped waiting.
         let _ = ready.send(node.clone());
@@ -92,7 +93,7 @@ async fn recover<M: StateMachine>(
     let settings = config.settings()?;
     let tls = config.open_tls(&settings.advertise_peer)?;
     if let Some(tls) = &tls {
-        tokio::spawn(tls.clone().reload_periodically(drop));
+        althing_spawn::task(tls.clone().reload_periodically(drop));
     }
     let transport = Arc::new(Transport::new(tls, PlainText::Never));
     let disk = RealDisk::open(&settings.data).map_err(|it| Error::of_node(NodeError::Open(it)))?;

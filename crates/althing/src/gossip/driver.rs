@@ -70,7 +70,7 @@ impl Driver {
         });
         let running = Running(driver.clone());
         let lookup_pause = probe_interval * LOOKUP_PROBES;
-        let task = tokio::spawn(async move {
+        let task = althing_spawn::task(async move {
             let driver = &running.0;
             tokio::select! {
                 () = driver.run(receiver, probe_interval / TICKS_PER_PROBE) => {}

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_gossip::State;
+use althing_spawn::JoinSetExt as _;
 use futures_util::StreamExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, JoinSet};
@@ -36,13 +37,14 @@ pub(super) async fn accept(driver: &Arc<Driver>, listener: TcpListener) -> Infal
                     if oldest_first.len() >= STRANGERS_MAX {
                         oldest_first.pop_front().inspect(|it| it.abort());
                     }
-                    oldest_first.push_back(strangers.spawn(admit(driver.clone(), connection)));
+                    let admission = strangers.spawn_boxed(admit(driver.clone(), connection));
+                    oldest_first.push_back(admission);
                 }
                 Err(_) => sleep(PAUSE).await,
             },
             Some(admitted) = strangers.join_next() => {
                 if let (Ok(Some(call)), ..REQUESTS_MAX) = (admitted, requests.len()) {
-                    requests.spawn(answer(driver.clone(), call));
+                    requests.spawn_boxed(answer(driver.clone(), call));
                 }
             }
             Some(_) = requests.join_next() => {}

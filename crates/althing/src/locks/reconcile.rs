@@ -81,7 +81,7 @@ impl Reconciler {
     /// One request for each claim can take longer than a renewal may.
     fn look_up_in_background(&self, engine: Arc<dyn Engine>, held: Vec<Arc<OwnClaim>>) {
         let Ok(turn) = self.follow_up.clone().try_lock_owned() else { return };
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             let _turn = turn;
             if let Err(error) = mark_missing(&*engine, held).await {
                 tracing::debug!(%error, "failed to look up a held claim");
@@ -93,7 +93,7 @@ impl Reconciler {
         let Ok(turn) = self.follow_up.clone().try_lock_owned() else { return };
         let strays = self.own_claims().find_strays(stored);
         let own = self.own.clone();
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             let _turn = turn;
             for stray in &strays {
                 if let Err(error) = engine.leave(&stray.claim).await {
@@ -109,10 +109,10 @@ impl Reconciler {
     /// Starts the repairs of requests whose outcome is unknown.
     pub(crate) fn on_renewal(&self, engine: &Arc<dyn Engine>) {
         if !self.abandoned.claims.lock().is_empty() {
-            tokio::spawn(self.abandoned.clone().remove_all(engine.clone()));
+            althing_spawn::task(self.abandoned.clone().remove_all(engine.clone()));
         }
         if !self.pending_updates.is_empty() {
-            tokio::spawn(self.pending_updates.clone().resend_all(engine.clone()));
+            althing_spawn::task(self.pending_updates.clone().resend_all(engine.clone()));
         }
     }
 }

@@ -120,7 +120,7 @@ impl Session {
         let reconciler = Reconciler::new();
         let renewing =
             renew_until_lost(engine.clone(), lease.clone(), ttl, state.clone(), reconciler.clone());
-        let renewal_task = runtime.spawn(renewing).abort_handle();
+        let renewal_task = runtime.spawn(althing_spawn::boxed(renewing)).abort_handle();
         Ok(Arc::new(Self {
             engine,
             lease,

@@ -174,7 +174,7 @@ fn ready_result(opening: &SessionFuture) -> Option<Result<Arc<Session>, Error>> 
 
 /// Opens a session in a separate task, so that it proceeds even if all callers are cancelled.
 fn spawn_open(engine: Arc<dyn Engine>, settings: LeaseSettings) -> SessionFuture {
-    let task = tokio::spawn(Session::open(engine, settings));
+    let task = althing_spawn::task(Session::open(engine, settings));
     let stopped = |_| Err(Error::new(ErrorKind::Unreachable, "the async runtime is shutting down"));
     async move { task.await.unwrap_or_else(stopped) }.boxed().shared()
 }

@@ -181,7 +181,7 @@ impl ConsumerBuilder {
         };
         let subscribed = source.subscribe().await?;
         let client = queue.client.clone();
-        tokio::spawn(tasks::run(source, subscribed, queue, job_linger.unwrap_or_default()));
+        althing_spawn::task(tasks::run(source, subscribed, queue, job_linger.unwrap_or_default()));
         Ok(Consumer::new(client, inventory))
     }
 }

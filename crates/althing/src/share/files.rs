@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use althing_spawn::blocking;
 use althing_swarm::{Digest, Entry, Layout, Manifest};
 
 use super::peer::{Phase, Report};
@@ -143,15 +144,6 @@ impl Work {
             true => Err(Error::new(ErrorKind::Aborted, "the peer has stopped")),
             false => Ok(()),
         }
-    }
-}
-
-pub(super) async fn blocking<T: Send + 'static>(action: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(action).await.map_err(|it| it.try_into_panic()) {
-        Ok(result) => result,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime shuts down.
-        Err(Err(_)) => std::future::pending().await,
     }
 }
 

@@ -8,6 +8,7 @@ use std::io;
 use std::time::Duration;
 
 use althing_macros::compile_once;
+use althing_spawn::JoinSetExt as _;
 use althing_swarm::{Digest, Message, SILENCE_MAX};
 use futures_util::StreamExt as _;
 use futures_util::stream::poll_fn;
@@ -79,7 +80,7 @@ impl Meeting {
             let share = self.share.clone();
             let side = self.side;
             let mut task = JoinSet::new();
-            task.spawn(async move {
+            task.spawn_boxed(async move {
                 let last = attend(&share, side, &sender).await;
                 let _ = sender.send(last).await;
             });

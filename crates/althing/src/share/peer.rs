@@ -97,7 +97,7 @@ impl Peer {
         let report = Arc::<Report>::default();
         let run = run(report.clone());
         let error = report.error.clone();
-        let task = tokio::spawn(async move { drop(error.send_replace(run.await.err())) });
+        let task = althing_spawn::task(async move { drop(error.send_replace(run.await.err())) });
         Self { report, task }
     }
 

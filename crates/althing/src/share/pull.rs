@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::sync::Mutex;
+use althing_spawn::{JoinSetExt as _, blocking};
 use althing_swarm::{LANES, Manifest, Message, SILENCE_MAX, Trouble};
 use rand::seq::SliceRandom as _;
 use tokio::net::TcpListener;
@@ -13,7 +14,7 @@ use tokio::time::sleep;
 
 use super::Share;
 use super::content::Content;
-use super::files::{blocking, digest};
+use super::files::digest;
 use super::link::{Link, unexpected};
 use super::network::Network;
 use super::serve::Fault;
@@ -114,7 +115,7 @@ pub(super) async fn pieces(swarm: &Arc<Swarm>) -> Result<(), Error> {
     let activity = Arc::new(Activity::new());
     let mut lanes = JoinSet::new();
     for lane in 0..LANES {
-        lanes.spawn(run_lane(swarm.clone(), lane, activity.clone()));
+        lanes.spawn_boxed(run_lane(swarm.clone(), lane, activity.clone()));
     }
     loop {
         let before = clock::now();

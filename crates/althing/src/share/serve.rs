@@ -4,12 +4,12 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use althing_spawn::{JoinSetExt as _, blocking};
 use althing_swarm::{Message, OFFER_WAIT, PieceSet};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::files::blocking;
 use super::frame::Frame;
 use super::link::{Link, unexpected};
 use super::swarm::Swarm;
@@ -34,7 +34,7 @@ pub(super) async fn accept(swarm: &Arc<Swarm>, mut links: mpsc::Receiver<Link>) 
     loop {
         tokio::select! {
             Some(link) = links.recv(), if connections.len() < CONNECTIONS_MAX => {
-                connections.spawn(answer(swarm.clone(), link, buffers.clone()));
+                connections.spawn_boxed(answer(swarm.clone(), link, buffers.clone()));
             }
             Some(ended) = connections.join_next() => match ended {
                 Ok(Fault::OfFiles(error)) => return error,

@@ -18,12 +18,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use althing_spawn::blocking;
 use althing_swarm::{Digest, Manifest, Message, Pieces};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
 use super::content::Content;
-use super::files::{Root, Work, blocking, digest};
+use super::files::{Root, Work, digest};
 use super::link::{Link, unexpected};
 use super::peer::Report;
 use super::scan;

@@ -212,10 +212,10 @@ mod postgres {
         fn abandon(self) {
             // Without a runtime the program is exiting, which closes its connections.
             if let Ok(runtime) = Handle::try_current() {
-                runtime.spawn(async move {
+                runtime.spawn(althing_spawn::boxed(async move {
                     // If the rollback fails, the connection is broken and its pool discards it.
                     let _ = run(&self.0, "ROLLBACK").await;
-                });
+                }));
             }
         }
     }

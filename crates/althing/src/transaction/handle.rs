@@ -226,7 +226,7 @@ impl Transaction {
             first_error: None,
         };
         let commit_permit = active.manager().acquire_commit_permit().await;
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             let CommitResult { is_complete, unreported_error } = driver.run(active.manager()).await;
             active.end(is_complete);
             drop(commit_permit);

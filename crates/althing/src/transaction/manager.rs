@@ -255,7 +255,7 @@ impl TransactionsBuilder {
             last_unresolved: tokio::sync::Mutex::default(),
         });
         let sweeper =
-            tokio::spawn(sweep_periodically(shared.clone(), self.interval)).abort_handle();
+            althing_spawn::task(sweep_periodically(shared.clone(), self.interval)).abort_handle();
         Ok(Transactions { shared, _sweeper: Arc::new(SweepTaskGuard(sweeper)) })
     }
 }

@@ -33,7 +33,7 @@ impl Sqlite {
         let dial = move || {
             let path = path.clone();
             Box::pin(async move {
-                let opened = tokio::task::spawn_blocking(move || {
+                let opened = althing_spawn::blocking_task(move || {
                     File::open(&path).map(SqliteConnection::from).map_err(|error| {
                         let message = format!("cannot open the SQLite file {path}: {error}");
                         Error::new(ErrorKind::Unreachable, message).with_source(error)
@@ -80,7 +80,7 @@ impl Connection for SqliteConnection {
         // If this future is cancelled, the file is closed, which rolls back its transaction.
         let file = self.0.lock().take().ok_or_else(gone)?;
         let statements = statements.to_owned();
-        let ran = tokio::task::spawn_blocking(move || {
+        let ran = althing_spawn::blocking_task(move || {
             let rows = run(&file, &statements);
             (file, rows)
         });

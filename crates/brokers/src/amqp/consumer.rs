@@ -51,7 +51,7 @@ impl Consumer {
         let signals = Signals::default();
         let state = Default::default();
         let consumer = Arc::new(Self { endpoints, group, settings, signals, state });
-        tokio::spawn(Self::tend(Arc::downgrade(&consumer), consumer.signals.clone()));
+        althing_spawn::task(Self::tend(Arc::downgrade(&consumer), consumer.signals.clone()));
         consumer
     }
 

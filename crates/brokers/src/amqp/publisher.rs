@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::{Error, ErrorKind};
+use althing_spawn::JoinSetExt as _;
 use lapin::{BasicProperties, Channel};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
@@ -102,7 +103,7 @@ impl Publisher {
         };
         let open = slot.insert(open).clone();
         let mut task = JoinSet::new();
-        task.spawn(write(self.group.clone(), open.clone()));
+        task.spawn_boxed(write(self.group.clone(), open.clone()));
         Ok(Write { open, task, has_warned: false })
     }
 }

@@ -160,7 +160,7 @@ impl Client {
         if result.is_err() || fatal.is_some() {
             self.producer.lock().take_if(|it| Arc::ptr_eq(it, &producer));
             // Closing a producer blocks.
-            tokio::task::spawn_blocking(|| drop(producer));
+            althing_spawn::blocking_task(|| drop(producer));
         }
         let result = result.unwrap_or(Err(KafkaError::Global(Code::MessageTimedOut)));
         let result = result.map_err(|error| match (failed(error), fatal) {
@@ -197,7 +197,7 @@ impl Client {
     pub(super) fn admin_failed(&self, error: KafkaError) -> Error {
         let admin = self.admin.lock().take();
         // Closing a client blocks.
-        tokio::task::spawn_blocking(|| drop(admin));
+        althing_spawn::blocking_task(|| drop(admin));
         failed(error)
     }
 
@@ -298,7 +298,7 @@ pub(super) fn admin_options() -> AdminOptions {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| {
+    althing_spawn::blocking_task(work).await.map_err(|error| {
         Error::new(ErrorKind::Unknown, "the Kafka client has stopped").with_source(error)
     })?
 }

@@ -251,7 +251,7 @@ impl Log for Group {
 
     fn trim(&self) {
         let group = self.clone();
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             if let Err(error) = group.delete_finished().await {
                 group.cluster.log_failed_deletion(&error);
             }

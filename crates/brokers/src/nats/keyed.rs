@@ -135,7 +135,7 @@ impl Log for KeyedLog {
 
     fn trim(&self) {
         let log = self.clone();
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             let Ok(link) = log.connector.link().await else { return };
             if let Err(error) = link.limit(log.delete_finished(&link, None)).await {
                 tracing::debug!(%error, "cannot delete finished messages");

@@ -111,7 +111,7 @@ fn serve_metrics(address: SocketAddr, console: &Console) -> Result<(), Failure> 
     let report = std::sync::Arc::new(console.reporter());
     let runtime = tokio::runtime::Handle::current();
     let vitals = move |is_liveness: bool| {
-        let report = (!is_liveness).then(|| runtime.spawn(report()));
+        let report = (!is_liveness).then(|| runtime.spawn(althing_spawn::boxed(report())));
         async move {
             let mut vitals = monitor.vitals();
             if let Some(report) = report

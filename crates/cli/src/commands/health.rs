@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use althing_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use althing_etcd_api::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest};
+use althing_spawn::JoinSetExt as _;
 use clap::Args;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -33,7 +34,9 @@ pub(crate) async fn run(global: &GlobalArguments, _: HealthArguments) -> Result<
     for (position, endpoint) in client.endpoints().iter().enumerate() {
         let client = client.for_endpoint(endpoint.clone());
         let endpoint = endpoint.clone();
-        checks.spawn(async move { (position, EndpointHealth::measure(&client, endpoint).await) });
+        checks.spawn_boxed(
+            async move { (position, EndpointHealth::measure(&client, endpoint).await) },
+        );
     }
     let mut results = checks.join_all().await;
     results.sort_by_key(|(position, _)| *position);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use althing_etcd_api::etcdserverpb::{Member, MemberListResponse, StatusResponse};
 use althing_etcd_client::{member_list_rank, parse_alarm, reported_leader};
+use althing_spawn::JoinSetExt as _;
 use clap::Args;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -86,7 +87,7 @@ impl ClusterStatus {
         for member in best.members {
             let address = member.api_urls().iter().find_map(|url| url.parse::<Address>().ok());
             let address = address.or_else(|| addresses.get(&member.id).cloned());
-            requests.spawn(NodeStatus::fetch(client.clone(), member, address));
+            requests.spawn_boxed(NodeStatus::fetch(client.clone(), member, address));
         }
         let mut nodes = requests.join_all().await;
         nodes.sort_by(|one, other| {

@@ -66,13 +66,13 @@ pub(crate) async fn serve(launch: Launch) -> Result<Outcome, Failure> {
     if is_monitored {
         // The listener runs until the process exits, so metrics stay available during shutdown.
         let served = startup.serve_monitoring(metrics);
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             let ended = served.await;
             ended.unwrap_or_else(|error| tracing::error!("the metrics listener failed: {error}"));
         });
     }
     // Recovery can be slow, so a shutdown signal must be able to interrupt it.
-    let starting = tokio::task::spawn_blocking(|| startup.start(client, peer));
+    let starting = althing_spawn::blocking_task(|| startup.start(client, peer));
     let started = tokio::select! {
         started = starting => started.unwrap_or(Err(NodeError::Panicked)),
         // The node is not serving yet, so it needs no graceful shutdown.
@@ -116,7 +116,7 @@ async fn run_until_stopped(
         _ = node.handle().resign() => {}
         _ = stop.received() => return Err(forced_shutdown_error()),
     }
-    let stopping = tokio::task::spawn_blocking(|| node.stop());
+    let stopping = althing_spawn::blocking_task(|| node.stop());
     tokio::select! {
         // A panic has already been printed, so the result is ignored.
         _ = stopping => Ok(Outcome::Done),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use althing_node::Handle;
 use althing_os::socket::unix_address;
+use althing_spawn::JoinSetExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -21,7 +22,7 @@ impl Readiness {
     pub(crate) fn new(has_data: bool) -> Self {
         let mut waiting = JoinSet::new();
         if !has_data {
-            waiting.spawn(async {
+            waiting.spawn_boxed(async {
                 sleep(QUORUM_WAIT_MAX).await;
                 notify_ready();
             });
@@ -35,7 +36,7 @@ impl Readiness {
         if std::env::var_os("NOTIFY_SOCKET").is_none() {
             return;
         }
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             let serving = async {
                 while handle.linearizable_barrier().await.is_err() {
                     sleep(RETRY_INTERVAL).await;

@@ -42,7 +42,8 @@ pub(crate) async fn dispatch(
     let worker = job.worker().only(id).on(member.worker.clone());
     let stop = calls.stop.clone().cancelled_owned();
     // On the thread of the tasks, the end of one starts the next without a wake-up.
-    let work = tokio::spawn(worker.run_until(stop, move |task| dispatcher.clone().run(task)));
+    let work =
+        althing_spawn::task(worker.run_until(stop, move |task| dispatcher.clone().run(task)));
     work.await.expect("the worker does not panic")
 }
 
@@ -61,7 +62,7 @@ impl Dispatcher {
             return Err(Failed::postpone(settings.lease, "it is a call of another submitter"));
         }
         let start = |call, unwanted| {
-            let execution = tokio::spawn(self.clone().execute(number, call, unwanted));
+            let execution = althing_spawn::task(self.clone().execute(number, call, unwanted));
             execution.map(|it| it.unwrap_or(Err(Setback::Stopped))).boxed().shared()
         };
         let Some(execution) = table.execute(number, start) else { return Ok(None) };

@@ -8,6 +8,7 @@ use althing::share::Side;
 use althing::work::Slots;
 use althing::{Althing, Error};
 use althing_macros::compile_once;
+use althing_spawn::JoinSetExt as _;
 use tokio::io::AsyncReadExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -111,7 +112,7 @@ impl Host {
         let accept = async {
             while let Ok(stream) = link.accept().await {
                 while answers.try_join_next().is_some() {}
-                answers.spawn(visit.clone().answer(stream));
+                answers.spawn_boxed(visit.clone().answer(stream));
             }
         };
         tokio::select! {

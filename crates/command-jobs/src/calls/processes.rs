@@ -143,8 +143,8 @@ impl Drop for Process {
     fn drop(&mut self) {
         let Some(mut child) = self.child.take() else { return };
         let ending = self.tree.end(sleep(GRACE));
-        self.endings.spawn(async move {
+        self.endings.spawn(althing_spawn::boxed(async move {
             tokio::join!(ending, timeout(GRACE + EXIT_TIMEOUT, child.wait()))
-        });
+        }));
     }
 }

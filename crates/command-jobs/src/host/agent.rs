@@ -153,7 +153,8 @@ impl Agent {
                 Ok(Request::Run(number, order)) => {
                     let stop = self.stop.child_token();
                     self.stops.lock().insert(number, stop.clone());
-                    running.spawn(self.clone().answer(stream, number, order, stop));
+                    let answering = self.clone().answer(stream, number, order, stop);
+                    running.spawn(althing_spawn::boxed(answering));
                 }
                 Ok(Request::Stop(number)) => {
                     self.stops.lock().get(&number).into_iter().for_each(CancellationToken::cancel);

@@ -55,7 +55,7 @@ impl Link {
         let (ended, end) = watch::channel(None);
         let silence = Arc::new(Mutex::new(SILENCE.1));
         let limit = silence.clone();
-        let driver = AbortOnDropHandle::new(tokio::spawn(async move {
+        let driver = AbortOnDropHandle::new(althing_spawn::task(async move {
             let (near, far) = tokio::io::duplex(2 * frames::BYTES_MAX);
             let end = tokio::select! {
                 end = frames::carry(far, connection, &limit) => end,

@@ -63,7 +63,7 @@ impl Shell {
             child.map_err(|error| Ending::Unfit(format!("cannot run `{program}`: {error}")))?;
         let mut to = child.stdin.take().expect("it is a pipe");
         let mut from = BufReader::new(child.stdout.take().expect("it is a pipe"));
-        let exit = AbortOnDropHandle::new(tokio::spawn(wait(child)));
+        let exit = AbortOnDropHandle::new(althing_spawn::task(wait(child)));
         let shell = Self(exit.map(Result::unwrap_or_default).boxed().shared());
         let started = match agent {
             Some(code) => start_installed(code, &mut from, &mut to).await,

@@ -91,7 +91,7 @@ impl Member {
         let (alive, ended) = oneshot::channel::<()>();
         let work =
             worker.run_until(async { _ = ended.await }, move |task| dispatcher.clone().run(task));
-        let mut work = tokio::spawn(work);
+        let mut work = althing_spawn::task(work);
         let joined = tokio::select! {
             joined = &mut work => joined,
             () = stop => {

@@ -108,7 +108,7 @@ impl Remote {
     fn stop(self: &Arc<Self>, number: u64) {
         let remote = self.clone();
         // If the link has broken, the host ends all commands by itself.
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             wire::send(&mut remote.contact.link.open().await?, Request::Stop(number)).await
         });
     }

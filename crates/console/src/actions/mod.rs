@@ -50,7 +50,7 @@ pub(crate) async fn submit(view: &View, form: &Fields, actor: Actor) -> Ending {
     let app = view.app.clone();
     let task = action.clone();
     // The action ends and is logged even if the viewer closes the tab.
-    let task = tokio::spawn(async move {
+    let task = althing_spawn::task(async move {
         let result = task.perform(&app.servers).await;
         app.cache.invalidate();
         (app.journal.record(&task, &result, actor), result)

@@ -116,7 +116,7 @@ impl WatchStream {
         let request = require_leader(stream::poll_fn(move |context| receiver.poll_recv(context)));
         let routes = Arc::new(Mutex::new(Routes { is_open: true, ..Routes::default() }));
         let guard = CloseOnDrop(routes.clone());
-        let reader = tokio::spawn(async move {
+        let reader = althing_spawn::task(async move {
             let ended = read_responses(channel, request, &guard.0, &latest).await;
             lock(&guard.0).failure = ended.err();
         });

@@ -217,7 +217,7 @@ impl Postgres {
         };
         let Opened { client, connection, .. } = self.connect_to_primary(options).await?;
         // The task ends when the client is dropped or the connection times out.
-        tokio::spawn(drive(connection));
+        althing_spawn::task(drive(connection));
         Ok(client)
     }
 
@@ -270,7 +270,7 @@ impl Driver for Postgres {
 
     async fn connect(&self) -> Result<(PoolConnection, ServerId), Error> {
         let Opened { client, connection, server } = self.connect_unpooled().await?;
-        let task = tokio::spawn(drive(connection)).abort_handle();
+        let task = althing_spawn::task(drive(connection)).abort_handle();
         let session = rand::random();
         Ok((PoolConnection { client, task, prepared: HashMap::new(), session }, server))
     }

@@ -49,7 +49,7 @@ impl Listener {
                 let pool = self.pool.clone();
                 let channel = channel.clone();
                 let listening = listen(pool, channel, self.subscriptions.clone());
-                *task = Some(tokio::spawn(listening).abort_handle());
+                *task = Some(althing_spawn::task(listening).abort_handle());
             }
         }
         subscription

@@ -29,7 +29,7 @@ impl Passfile {
     pub(super) async fn find(&self, config: &Config) -> Option<String> {
         static WARNING: Once = Once::new();
         let file = self.clone();
-        let text = tokio::task::spawn_blocking(move || file.read()).await.ok()?;
+        let text = althing_spawn::blocking_task(move || file.read()).await.ok()?;
         let warn = |error: &io::Error| {
             WARNING.call_once(
                 || tracing::warn!(path = ?self.0, %error, "the password file is ignored"),

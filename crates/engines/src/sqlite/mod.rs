@@ -100,7 +100,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     let prefix = take_prefix(url)?;
     url.finish()?;
     let path = path_of(url)?;
-    let opened = tokio::task::spawn_blocking(move || {
+    let opened = althing_spawn::blocking_task(move || {
         let file = File::open(Path::new(&path), &prefix)?;
         let guarantees = guarantees(&path, file::is_on_network_fs(Path::new(&path)));
         Ok((Arc::new(file), guarantees))

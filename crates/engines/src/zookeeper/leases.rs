@@ -94,7 +94,7 @@ impl Leases {
             claims: Mutex::default(),
         });
         let handles = Arc::downgrade(&self.handles);
-        tokio::spawn(close_on_expiry(handles, lease.id.clone(), Arc::downgrade(&handle)));
+        althing_spawn::task(close_on_expiry(handles, lease.id.clone(), Arc::downgrade(&handle)));
         self.handles().insert(lease.id.clone(), handle);
         Ok(lease)
     }

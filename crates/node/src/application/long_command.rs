@@ -9,7 +9,7 @@ use althing_consensus::ProposalId;
 use althing_core::{Entry, Time};
 use althing_keyspace::{Keyspace, Rejection, Reply};
 use althing_replication::runtime::Progress;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
 
 use super::apply::complete_proposal;
 use super::{KeyStore, Outcome, STALL_THRESHOLD};
@@ -38,7 +38,7 @@ impl LongCommand {
         proposal: Option<ProposalId>,
         started: Time,
     ) -> Self {
-        Self(spawn_blocking(move || {
+        Self(althing_spawn::blocking_task(move || {
             let outcome = match proposal {
                 Some(_) => keyspace.apply(entry.id.index, &command),
                 None => keyspace.apply_without_reads(entry.id.index, &command),
@@ -82,7 +82,7 @@ impl KeyStore {
             complete_proposal(&mut progress.proposals, proposal, entry.id, outcome, &shared, now);
         }
         // Freeing millions of keys also takes longer than a heartbeat may wait.
-        spawn_blocking(move || drop((replaced, outcome)));
+        althing_spawn::blocking_task(move || drop((replaced, outcome)));
         if now > started + STALL_THRESHOLD {
             self.postpone_lease_expiry(now);
         }

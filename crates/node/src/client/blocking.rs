@@ -1,7 +1,6 @@
 //! Runs expensive request work on blocking threads.
 
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tonic::Status;
 
 /// Runs work on a blocking thread, at most four jobs at a time. `prepare` is called once a permit
@@ -20,7 +19,7 @@ where
     };
     let work = prepare();
     // Hold the permit until the work finishes, even if the client disconnects.
-    let done = spawn_blocking(move || {
+    let done = althing_spawn::blocking_task(move || {
         let outcome = work();
         drop(permit);
         outcome

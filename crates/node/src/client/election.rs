@@ -100,7 +100,7 @@ impl Api {
     ) -> LeaderStream {
         let (responses, stream) = mpsc::channel(1);
         let api = self.clone();
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             let observed = api.run_authenticated(Method::Observe, &credentials, |caller| {
                 let api = &api;
                 let name = &message.name;

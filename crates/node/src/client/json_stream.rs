@@ -20,7 +20,7 @@ where
     Q: DeserializeOwned + Default + Send + 'static,
 {
     let (messages, stream) = mpsc::channel(1);
-    tokio::spawn(async move {
+    althing_spawn::task(async move {
         if let Err(status) = parse_body(body, &messages).await {
             // The receiver may have been dropped.
             let _ = messages.send(Err(status)).await;

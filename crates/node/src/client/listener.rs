@@ -136,9 +136,9 @@ impl Server {
         };
         let server = Arc::clone(self);
         let closing = closing.subscribe();
-        tokio::spawn(
-            async move { server.serve_connection(accepted, Arc::new(slot), closing).await },
-        );
+        althing_spawn::task(async move {
+            server.serve_connection(accepted, Arc::new(slot), closing).await
+        });
     }
 
     async fn serve_connection(

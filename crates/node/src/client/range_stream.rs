@@ -36,7 +36,7 @@ impl Api {
     ) -> RangeChunks {
         let (sender, chunks) = mpsc::channel(1);
         let api = self.clone();
-        let task = tokio::spawn(async move {
+        let task = althing_spawn::task(async move {
             let send = |caller| api.send_all_but_last_chunk(caller, message, sender);
             api.run_authenticated(Method::RangeStream, &credentials, send).await
         });

@@ -52,7 +52,7 @@ impl Api {
         self.handle.wait_until_caught_up().await?;
         let (messages, stream) = mpsc::channel(BUFFERED_MESSAGES_MAX);
         let api = self.clone();
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             if let Err(status) =
                 api.authenticate_and_send_snapshot(&credentials, format, &messages).await
             {
@@ -92,7 +92,7 @@ impl Api {
         // A follower without clients is in use too, because commits wait for it.
         let activity =
             move || handle.metrics.client_received_bytes.get() + handle.revision().unsigned_abs();
-        let sending = tokio::task::spawn_blocking(move || {
+        let sending = althing_spawn::blocking_task(move || {
             let pause = Box::new(pauses_while_active(PAUSE_FACTOR, activity));
             let mut sender = BackupSender { messages, runtime, blob: Vec::new(), left: 0, pause };
             // Sending only fails if the client is gone, so there is no receiver for the error.

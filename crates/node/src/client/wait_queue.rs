@@ -87,7 +87,7 @@ impl Api {
         let caller = caller.clone();
         let name = name.to_vec();
         let (respond, taken) = oneshot::channel();
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             let written_entry = api.write_entry(&caller, &name, lease, value).await;
             let waiter = |entry| Waiter { api, caller, name, entry: Some(entry) };
             // If the caller is gone, the waiter is dropped here and leaves the queue.
@@ -296,6 +296,8 @@ impl Drop for Waiter {
         let api = self.api.clone();
         let caller = self.caller.clone();
         let prefix = prefix(&self.name);
-        tokio::spawn(async move { api.remove_cancelled_entry(&caller, &prefix, &entry).await });
+        althing_spawn::task(
+            async move { api.remove_cancelled_entry(&caller, &prefix, &entry).await },
+        );
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use althing_replication::runtime::{NodeError, Runtime};
+use althing_spawn::JoinSetExt as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -31,7 +32,7 @@ impl ConsensusThread {
         let stop = graceful_shutdown(stopped, &mut serving, shared, settings.election_timeout);
         let tls_reloaders = tls.spawn_reloaders(shared);
         let mut tasks = spawn_tasks(settings, &handle);
-        tasks.spawn(admission.run(handle.clone(), runtime.recovered.committed));
+        tasks.spawn_boxed(admission.run(handle.clone(), runtime.recovered.committed));
         let stopping = runtime.run(stop).await?;
         drop((tasks, tls_reloaders));
         match &stopping.outcome {

@@ -93,7 +93,7 @@ impl Startup {
             let Ok(recovered) = runtime.block_on(recovered) else { return };
             // Before each poll of the future that it blocks on, the runtime asks the kernel for
             // events. A task is polled without that system call.
-            let task = runtime.spawn(recovered.run(serving));
+            let task = runtime.spawn(althing_spawn::boxed(recovered.run(serving)));
             let outcome = runtime.block_on(task).unwrap_or(Err(NodeError::Panicked));
             // The `Node` may have been dropped.
             let _ = end.send(outcome);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use althing_replication::runtime::tls::{
     FromPemFiles, PeerTls, PemFiles, ReloadingTls, TlsError, explain, unix_seconds,
 };
+use althing_spawn::JoinSetExt as _;
 use rustls::ServerConfig;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
@@ -76,12 +77,12 @@ impl Tls {
         if let Some(client) = &self.client {
             let shared = Arc::clone(shared);
             let report = move |end| shared.metrics.client_certificate_expiry.set(end);
-            tasks.spawn(Arc::clone(client).reload_periodically(report));
+            tasks.spawn_boxed(Arc::clone(client).reload_periodically(report));
         }
         if let Some(peer) = &self.peer {
             let shared = Arc::clone(shared);
             let report = move |end| shared.metrics.peer_certificate_expiry.set(end);
-            tasks.spawn(Arc::clone(peer).reload_periodically(report));
+            tasks.spawn_boxed(Arc::clone(peer).reload_periodically(report));
         }
         tasks
     }

@@ -8,7 +8,6 @@ use althing_core::{ClusterIdentity, NodeId};
 use althing_storage::RealDisk;
 use althing_storage::recognition::{IdentityRecord, Introduction};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::runtime::handle::{Handle, Shared};
@@ -113,7 +112,7 @@ impl IdentityTracker {
 
     async fn save(&self, record: IdentityRecord) -> Result<(), String> {
         let disk = self.disk.clone();
-        let saved = spawn_blocking(move || record.save(&disk)).await;
+        let saved = althing_spawn::blocking_task(move || record.save(&disk)).await;
         saved.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }

@@ -58,7 +58,7 @@ impl PeerPositionTracker {
             let Some(peer_positions) = self.take_unsaved(&handle) else { continue };
             let disk = self.disk.clone();
             let save = move || Store::save_peer_positions(&disk, &peer_positions);
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
+            if let Ok(Err(error)) = althing_spawn::blocking_task(save).await {
                 self.state.lock().is_dirty = true;
                 tracing::debug!("cannot save the log positions of the peers: {error}");
             }

@@ -47,7 +47,7 @@ impl StaleLeasePromise {
         tokio::time::sleep(self.earlier).await;
         let Self { disk, current, .. } = self;
         let save = move || Store::save_lease_promise(&disk, current);
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
+        if let Ok(Err(error)) = althing_spawn::blocking_task(save).await {
             // This is safe: the next start only waits for the longer promise again.
             tracing::debug!("cannot shorten the stored lease promise: {error}");
         }

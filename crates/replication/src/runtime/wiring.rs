@@ -9,6 +9,7 @@ use althing_consensus::raft::RaftRules;
 use althing_consensus::replication::{Machine, Message, Protocol};
 use althing_consensus::{RecoveredState, Replica as _};
 use althing_core::{Index, NodeId};
+use althing_spawn::JoinSetExt as _;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -106,10 +107,10 @@ impl<A: Application> Runtime<A> {
             first_request_id: random(),
         });
         let mut tasks = JoinSet::new();
-        tasks.spawn(peer_positions.save_periodically(handle.clone()));
-        tasks.spawn(cluster_identity.keep_saved(handle.clone()));
+        tasks.spawn_boxed(peer_positions.save_periodically(handle.clone()));
+        tasks.spawn_boxed(cluster_identity.keep_saved(handle.clone()));
         if let Some(promise) = stale_promise {
-            tasks.spawn(promise.shorten_after_expiry());
+            tasks.spawn_boxed(promise.shorten_after_expiry());
         }
         let inboxes = Inboxes { events, received, requests };
         let outcome = tokio::select! {
@@ -132,7 +133,7 @@ impl Stopping {
 }
 
 async fn join_thread(thread: thread::JoinHandle<()>) -> Result<(), NodeError> {
-    let joined = tokio::task::spawn_blocking(|| thread.join()).await;
+    let joined = althing_spawn::blocking_task(|| thread.join()).await;
     if matches!(joined, Ok(Ok(()))) { Ok(()) } else { Err(NodeError::Panicked) }
 }
 

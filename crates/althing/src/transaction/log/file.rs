@@ -107,7 +107,7 @@ impl FileLog {
     ) -> Result<T, Error> {
         let path = self.folder.join(format!("database-{name}"));
         let message = format!("cannot use {}", path.display());
-        let done = tokio::task::spawn_blocking(move || work(&path)).await;
+        let done = althing_spawn::blocking_task(move || work(&path)).await;
         done.unwrap_or_else(|error| Err(error.into()))
             .map_err(|error| Error::new(ErrorKind::Server, format!("{message}: {error}")))
     }

@@ -55,7 +55,7 @@ enum Request {
 impl BatchWriter {
     pub(super) fn spawn(store: Arc<impl EntryStore>) -> Self {
         let (requests, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
-        tokio::spawn(write_loop(store, receiver));
+        althing_spawn::task(write_loop(store, receiver));
         Self(requests)
     }
 

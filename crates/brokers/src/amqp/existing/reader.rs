@@ -83,7 +83,7 @@ impl Reader {
         let task = Arc::new(Task { shared, names, holdings, session: Mutex::default() });
         let (alive, running) = watch::channel(());
         let own = task.clone();
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             tokio::select! {
                 () = own.closed_and_drained() => {}
                 never = own.run() => match never {},

@@ -59,7 +59,7 @@ impl Reader {
         let task = Arc::new(Task { shared, queue: group.queue().to_owned(), durable, holdings });
         let (alive, running) = watch::channel(());
         let own = task.clone();
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             tokio::select! {
                 () = own.keep_pulling() => {}
                 never = own.keep_confirming() => match never {},

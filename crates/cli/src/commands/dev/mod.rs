@@ -162,7 +162,7 @@ async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome
     }
     // Stop all nodes concurrently. Otherwise the remaining nodes would start elections.
     let stopping: Vec<_> =
-        nodes.into_iter().map(|(_, node)| tokio::task::spawn_blocking(|| node.stop())).collect();
+        nodes.into_iter().map(|(_, node)| althing_spawn::blocking_task(|| node.stop())).collect();
     for node in stopping {
         tokio::select! {
             // A panic has already been printed, so the result is ignored.
@@ -191,7 +191,7 @@ async fn start_console(
     };
     let console = Console::bind(lab_page::ANY_PORT, althing_console::Settings::new(url)).await?;
     let url = console.url();
-    tokio::spawn(console.serve());
+    althing_spawn::task(console.serve());
     Ok(url)
 }
 

@@ -30,7 +30,7 @@ pub(crate) fn run_if_agent() -> Option<Result<Outcome, Failure>> {
 
 async fn serve() -> Result<(), Failure> {
     let (host, commands) = Settings::parse_from(["althing"]).machine.start_host(Duration::ZERO)?;
-    tokio::spawn(async move {
+    althing_spawn::task(async move {
         commands.stops.reach(1).await;
         commands.worker.stop();
     });

@@ -146,7 +146,8 @@ impl Advisory {
         self.claims.ensure_poller(|| {
             let pool = self.pool.clone();
             let claims = Arc::downgrade(&self.claims);
-            tokio::spawn(poller::run(pool, self.rows.0.schema.clone(), claims)).abort_handle()
+            althing_spawn::task(poller::run(pool, self.rows.0.schema.clone(), claims))
+                .abort_handle()
         });
         LockWait::new(claim, permit, &self.sessions).await;
     }

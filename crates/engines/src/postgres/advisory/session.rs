@@ -86,7 +86,7 @@ impl Session {
             // Pending requests report the error.
             let _ = connection.await;
         };
-        let connection = ConnectionTask(tokio::spawn(connected).abort_handle());
+        let connection = ConnectionTask(althing_spawn::task(connected).abort_handle());
         let prefix = schema.prefix();
         let set = format!("{SESSION_SETTINGS}; SET search_path TO {}", schema.search_path());
         let init = format!("SELECT {prefix}_attend({})", ttl.as_millis());
@@ -350,7 +350,7 @@ impl SessionPool {
         // A separate task, because the caller's future can move to another runtime, and timers stop
         // with the runtime that created them.
         let sessions = self.clone();
-        let opened = tokio::spawn(async move { sessions.open(ttl).await }).await;
+        let opened = althing_spawn::task(async move { sessions.open(ttl).await }).await;
         opened.unwrap_or_else(|_| Err(self.pool.unreachable_error()))
     }
 
@@ -364,7 +364,7 @@ impl SessionPool {
         }
         let opened = timeout(REQUEST_TIMEOUT, Session::open(&self.pool, &self.schema, ttl)).await;
         let session = Arc::new(opened.unwrap_or_else(|_| Err(self.pool.unreachable_error()))?);
-        tokio::spawn(watchdog(Arc::downgrade(&session)));
+        althing_spawn::task(watchdog(Arc::downgrade(&session)));
         Ok(session)
     }
 

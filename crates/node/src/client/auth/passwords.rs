@@ -11,7 +11,6 @@ use argon2::Argon2;
 use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::spawn_blocking;
 use tonic::Status;
 use zeroize::Zeroizing;
 
@@ -160,7 +159,7 @@ impl PasswordService {
         let worker = Arc::clone(&self.workers).acquire_owned().await;
         let held: (OwnedSemaphorePermit, _) =
             (queue_slot, worker.expect("the semaphore is never closed"));
-        let done = spawn_blocking(move || {
+        let done = althing_spawn::blocking_task(move || {
             let outcome = work();
             drop(held);
             outcome

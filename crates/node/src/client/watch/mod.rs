@@ -57,7 +57,7 @@ impl Api {
     ) -> WatchResponseStream {
         let (responses, stream) = mpsc::channel(1);
         let api = self.clone();
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             let ended = async {
                 let caller = match api.handle.authenticate_caller(&credentials).await {
                     // This error is temporary, so fail the stream. Clients do not retry a cancelled

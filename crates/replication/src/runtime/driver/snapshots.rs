@@ -5,7 +5,6 @@ use std::sync::Arc;
 use althing_consensus::Replica;
 use althing_core::{Entry, LogId, Time};
 use althing_storage::{SnapshotActivity, TurnMessage};
-use tokio::task::spawn_blocking;
 
 use super::Driver;
 use crate::runtime::NodeError;
@@ -115,7 +114,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         match outcome {
             Ok(()) => {
                 let discarded = self.replica.compact_log(now, id);
-                spawn_blocking(move || drop(discarded));
+                althing_spawn::blocking_task(move || drop(discarded));
             }
             // The log still has all entries, and the next snapshot may succeed.
             Err(why) => tracing::warn!("cannot save snapshot {id}: {why}"),

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_core::NodeId;
+use althing_spawn::JoinSetExt as _;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -87,7 +88,7 @@ impl BootstrapCheck {
                 let address = address.clone();
                 let request = self.request.clone();
                 let name_id = self.name_id;
-                requests.spawn(async move {
+                requests.spawn_boxed(async move {
                     let response = request_bootstrap(&transport, &address, request.clone()).await;
                     let by_name = match &response {
                         Ok(first) => {
@@ -185,7 +186,7 @@ impl BootstrapCheck {
             // At the limit, drop the connection. The peer retries.
             let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else { continue };
             let this = Arc::clone(&self);
-            requests.spawn(async move {
+            requests.spawn_boxed(async move {
                 let served = timeout(REQUEST_TIMEOUT, this.serve_request(accepted)).await;
                 if let Ok(Err(error)) = served {
                     tracing::debug!("connection from {address}: {error}");

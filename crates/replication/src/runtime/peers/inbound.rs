@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use althing_consensus::Message;
 use althing_core::{ClusterId, ClusterIdentity, Index, NodeId};
+use althing_spawn::JoinSetExt as _;
 use althing_storage::recognition::{Introduction, Relation};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -98,7 +99,7 @@ impl<M: Message> Acceptor<M> {
                 continue;
             };
             let this = Arc::clone(&this);
-            connections.spawn(async move {
+            connections.spawn_boxed(async move {
                 let ended = tokio::select! {
                     ended = this.serve_connection(arrival, &slot) => ended,
                     () = slot.evicted() => Ok(()),

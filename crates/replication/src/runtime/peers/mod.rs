@@ -26,6 +26,7 @@ use std::sync::Arc;
 use althing_consensus::{Message, Status};
 use althing_core::codec::Writer;
 use althing_core::{ClusterId, NodeId};
+use althing_spawn::JoinSetExt as _;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -125,7 +126,7 @@ impl Peers {
             received,
             connected_once: Mutex::default(),
         };
-        tasks.spawn(acceptor.accept(listeners, taken));
+        tasks.spawn_boxed(acceptor.accept(listeners, taken));
         Self { context, protocol: M::PROTOCOL, connections: BTreeMap::new(), offers, tasks }
     }
 
@@ -222,7 +223,7 @@ impl Peers {
             cluster_identity: Arc::clone(&self.context.cluster_identity),
             events: self.context.events.clone(),
         };
-        let task = self.tasks.spawn(sender.run());
+        let task = self.tasks.spawn_boxed(sender.run());
         self.connections.insert(peer, PeerConnection { queue, dial_target, task });
     }
 

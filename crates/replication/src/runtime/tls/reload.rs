@@ -143,7 +143,7 @@ impl<T: FromPemFiles> ReloadingTls<T> {
             let current = Arc::clone(&self);
             // Keep slow disk reads off the consensus thread.
             let Ok(reloaded) =
-                tokio::task::spawn_blocking(move || current.reload_if_changed()).await
+                althing_spawn::blocking_task(move || current.reload_if_changed()).await
             else {
                 return;
             };

@@ -76,7 +76,10 @@ impl SqlLog {
         session.run_repeatable(&statements.register(databases, names)).await?;
         let member = Arc::new(Member { log_id, databases, statements, session, active });
         member.renew().await?;
-        tokio::spawn(renew_periodically(Arc::downgrade(&member), lease / RENEWALS_PER_LEASE));
+        althing_spawn::task(renew_periodically(
+            Arc::downgrade(&member),
+            lease / RENEWALS_PER_LEASE,
+        ));
         Ok(Self { writer: BatchWriter::spawn(member.clone()), member, reader: Session::new(dial) })
     }
 

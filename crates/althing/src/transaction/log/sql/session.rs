@@ -28,7 +28,7 @@ impl Session {
         dial: Arc<impl Fn() -> F + Send + Sync + 'static>,
     ) -> Self {
         let (sender, mut requests) = mpsc::channel::<Request>(1);
-        tokio::spawn(async move {
+        althing_spawn::task(async move {
             let mut idle = None;
             while let Some(request) = requests.recv().await {
                 let rows = execute(&request, &mut idle, &*dial).await;
