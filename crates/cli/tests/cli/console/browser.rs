@@ -49,19 +49,20 @@ async fn browse_a_cluster(file: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs chromium, lab, nodejs, postgres"]
+#[ignore = "needs chromium, lab, nodejs, postgres, soak"]
 async fn it_works_on_postgres() {
     browse("behaviour.mjs", None, serde_json::json!({})).await;
 }
 
 #[tokio::test]
-#[ignore = "needs chromium, lab, nodejs, postgres, redis"]
+#[ignore = "needs chromium, lab, nodejs, postgres, redis, soak"]
 async fn it_works_on_redis() {
     let redis = servers::redis().expect("it is installed");
     let engine = Some(redis.url());
     browse("behaviour.mjs", engine, serde_json::json!({})).await;
 }
 
+/// A cluster has every page that the other engines have, and one more.
 #[tokio::test]
 #[ignore = "needs chromium, lab, nodejs, postgres"]
 async fn it_works_on_a_cluster() {

@@ -66,13 +66,13 @@ async fn each_is_named_on_postgres() {
 }
 
 #[tokio::test]
-#[ignore = "needs prometheus, redis"]
+#[ignore = "needs prometheus, redis, soak"]
 async fn each_is_named_on_redis() {
     each_is_named(&servers::redis().expect("it is installed").url()).await;
 }
 
 #[tokio::test]
-#[ignore = "needs prometheus"]
+#[ignore = "needs prometheus, soak"]
 async fn each_is_named_on_a_cluster() {
     let cluster = Cluster::start(3, &[]);
     each_is_named(&format!("etcd://{}", cluster.endpoints())).await;
