@@ -48,6 +48,9 @@ const TOOLS: [&str; 32] = [
 ];
 pub(crate) const RUFF: &str = "ruff==0.17.8";
 const HATCHLING: &str = "hatchling==1.33.0";
+/// Compressing two debug programs takes longer than linking them, and hatchling has no option.
+const HATCHLING_WITHOUT_COMPRESSION: &str = "import sys, zlib, hatchling.cli; \
+    zlib.Z_DEFAULT_COMPRESSION = 0; sys.exit(hatchling.cli.hatchling())";
 /// The packages that link against an older glibc than the one of this machine.
 const RELEASE_TOOLS: [&str; 2] = ["cargo-zigbuild==0.24.1", "ziglang==0.17.1"];
 
@@ -102,6 +105,7 @@ pub(crate) fn build_debug(root: &Path, tools: &Path, features: &str) -> Result<P
     // These arguments reuse the crates that the Rust tests have built.
     let build = format!("{} build --quiet --lib --bin althing {features}", env!("CARGO"));
     let mut python = tool(root, tools, "python");
+    python.args(["-B", "-c", HATCHLING_WITHOUT_COMPRESSION]);
     build_wheel(root, python.env("ALTHING_WHEEL_BUILD", build), "python/debug")
 }
 
@@ -176,6 +180,7 @@ pub(crate) fn build_release(root: &Path, tools: &Path) -> Result<PathBuf> {
     let licenses = target_dir(root).join(notices::FILE);
     fs::write(&licenses, notices::text(root)?)?;
     let mut python = portable.command(root, tools.join("bin/python"));
+    python.args(["-B", "-m", "hatchling"]);
     python.env("ALTHING_WHEEL_BUILD", format!("{} {}", portable.program(), portable.arguments()));
     let wheel = build_wheel(root, python.env("ALTHING_WHEEL_NOTICES", licenses), "wheels")?;
     println!("the wheel has {} bytes", wheel.metadata()?.len());
@@ -183,13 +188,13 @@ pub(crate) fn build_release(root: &Path, tools: &Path) -> Result<PathBuf> {
 }
 
 /// Builds the wheel as pip does, in `folder` of the target folder.
-fn build_wheel(root: &Path, python: &mut Command, folder: &str) -> Result<PathBuf> {
+fn build_wheel(root: &Path, hatchling: &mut Command, folder: &str) -> Result<PathBuf> {
     let folder = target_dir(root).join(folder);
     if folder.exists() {
         fs::remove_dir_all(&folder).context("cannot remove the previous wheel")?;
     }
-    python.args(["-B", "-m", "hatchling", "build", "--target", "wheel", "--directory"]);
-    run(&mut nice(python.arg(&folder)))?;
+    hatchling.args(["build", "--target", "wheel", "--directory"]);
+    run(&mut nice(hatchling.arg(&folder)))?;
     only_entry(&folder)
 }
 
