@@ -86,7 +86,8 @@ pub(crate) fn seal(buffer: &mut Vec<u8>, kind: Kind, salt: u64, sequence: u64) {
     let body_size = buffer.len() - HEADER_SIZE;
     let size = frame_size(body_size);
     assert!(size <= FRAME_SIZE_MAX, "the caller splits what does not fit");
-    buffer.resize(size, 0);
+    // In a debug build, `resize` checks each byte, and the simulator writes many frames.
+    buffer.extend_from_slice(&[0; BLOCK][..size - buffer.len()]);
     let length = u32::try_from(body_size).expect("a frame is limited far below 4 GiB");
     buffer[4..8].copy_from_slice(&kind.bytes());
     buffer[8..16].copy_from_slice(&salt.to_le_bytes());

@@ -297,7 +297,7 @@ impl<F: DiskFile> SnapshotReader<F> {
             name,
             configuration,
             seed: crc32c::crc32c(&header),
-            buffer: Vec::new(),
+            buffer: vec![0; BLOCK_HEADER_SIZE + BLOCK_SIZE],
             offset: header.len() as u64,
             total: 0,
             count: 0,
@@ -314,7 +314,6 @@ impl<F: DiskFile> SnapshotReader<F> {
         if self.is_finished {
             return Ok(None);
         }
-        self.buffer.resize(BLOCK_HEADER_SIZE + BLOCK_SIZE, 0);
         let read = self.file.read_at(self.offset, &mut self.buffer)?;
         let mut reader = Reader::new(&self.buffer[..read]);
         let (Ok(length), Ok(stored)) = (reader.u32(), reader.u32()) else {

@@ -310,10 +310,7 @@ impl SectorCounts {
 impl FileChange {
     fn apply(&self, content: &mut Vec<u8>) {
         match self {
-            Self::Resize(size) => {
-                content.clear();
-                content.resize(*size, 0);
-            }
+            Self::Resize(size) => *content = vec![0; *size],
             Self::Write { offset, bytes } => write(content, *offset, bytes),
         }
     }
@@ -356,7 +353,8 @@ impl FileChange {
 pub(super) fn write(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     let end = offset + bytes.len();
     if content.len() < end {
-        content.resize(end, 0);
+        // In a debug build, `resize` checks each byte, which would be half of a run.
+        content.extend_from_slice(&vec![0; end - content.len()]);
     }
     content[offset..end].copy_from_slice(bytes);
 }
