@@ -21,7 +21,7 @@ fn main() -> ExitCode {
         Setup::new("memory", "", || Some(Deployment::local("mem:"))),
         Setup::new("mariadb", "mariadb", servers::mysql),
         Setup::new("etcd", "etcd", servers::etcd),
-        Setup::new("althing", "", || Some(servers::althing("raft"))),
+        Setup::new("althing", "soak", || Some(servers::althing("raft"))),
         Setup::new("nats", "nats", servers::nats),
         Setup::new("rabbitmq", "rabbitmq", servers::rabbitmq),
         Setup::new("kafka", "kafka", servers::kafka),
