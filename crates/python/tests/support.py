@@ -1,5 +1,6 @@
 """Processes, threads and waiting, for all tests."""
 
+import atexit
 import os
 import re
 import signal
@@ -50,8 +51,33 @@ def in_thread(function: Callable[..., T], *args: object) -> Future[T]:
 
 
 def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
+    """Returns a port that no other test and no outgoing connection gets."""
+    with _ports_lock:
+        return next(_ports)
+
+
+def _claim_ports() -> Iterator[int]:
+    """Takes blocks of ports as `crates/testbed/src/port.rs` does: by listening on the first."""
+    for first in range(10_000, 30_000, 50):
+        if not (claim := _listen(first)):
+            continue
+        atexit.register(claim.close)
+
+        for port in range(first + 1, first + 50):
+            if probe := _listen(port):
+                probe.close()
+                yield port
+
+
+def _listen(port: int) -> socket.socket | None:
+    try:
+        return socket.create_server(("127.0.0.1", port))
+    except OSError:
+        return None
+
+
+_ports = _claim_ports()
+_ports_lock = threading.Lock()
 
 
 @contextmanager
