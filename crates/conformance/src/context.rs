@@ -44,8 +44,10 @@ impl CaseContext {
     }
 
     /// Returns the shortest lease that is reliable on a server busy with other cases.
+    ///
+    /// A renewal can wait behind several writes, and an fsync beside a build takes half a second.
     pub fn lease(&self) -> Duration {
-        self.guarantees.lease.0.max(Duration::from_secs(2))
+        self.guarantees.lease.0.max(Duration::from_secs(4))
     }
 
     /// Returns whether several processes can share the engine.

@@ -12,8 +12,10 @@ fn main() -> std::process::ExitCode {
         Setup::new("mariadb", "mariadb", servers::mysql),
         Setup::new("redis", "redis", servers::redis),
     ];
+    // A renewal waits for all earlier writes, and so for a busy disk. No case cuts the power.
+    let zookeeper = || servers::zookeeper_with(3, "forceSync=no");
     let clusters = [
-        Setup::new("zookeeper", "zookeeper", servers::zookeeper),
+        Setup::new("zookeeper", "zookeeper", zookeeper),
         Setup::new("etcd", "etcd, soak", servers::etcd),
         Setup::new("althing_raft", "", || Some(servers::althing("raft"))),
         Setup::new("althing_paxos", "soak", || Some(servers::althing("paxos"))),
