@@ -125,6 +125,11 @@ impl ClusterStatus {
         if self.leader().is_some() {
             return Ok(());
         }
+        // A node that refuses to tell can have a leader.
+        if let Some(denial) = self.nodes.iter().find_map(NodeStatus::denial) {
+            return Err(denial.clone());
+        }
+
         let up = self.nodes.iter().filter(|node| node.status.is_ok()).count();
         let failure = Failure::new(Kind::NoLeader, "the cluster has no leader")
             .cause(format!("{up} of {} nodes are reachable", self.nodes.len()));
@@ -211,7 +216,7 @@ struct DiscoveredMembers {
 impl DiscoveredMembers {
     async fn fetch(client: &Client) -> Result<Self, Failure> {
         // Try the endpoints with failover first, which gives a useful error if none responds.
-        let mut best = client.call(Effect::Read, list_members).await?;
+        let mut best = client.call(Effect::Read, list_members).await.map_err(explain_login)?;
         let mut addresses = BTreeMap::new();
         if best.members.iter().all(|member| !member.api_urls().is_empty()) {
             return Ok(Self { best, addresses });
@@ -233,6 +238,14 @@ impl DiscoveredMembers {
     }
 }
 
+/// Each node lists the members by itself, so only the login can have needed a leader.
+fn explain_login(failure: Failure) -> Failure {
+    if failure.kind != Kind::NoLeader {
+        return failure;
+    }
+    failure.hint("a login needs a leader; without a user, this command shows which nodes are up")
+}
+
 impl NodeStatus {
     async fn fetch(client: Client, member: Member, address: Option<Address>) -> Self {
         let status = match &address {
@@ -244,10 +257,15 @@ impl NodeStatus {
         Self { member, address, status }
     }
 
+    fn denial(&self) -> Option<&Failure> {
+        self.status.as_ref().err().filter(|failure| failure.kind == Kind::Denied)
+    }
+
     fn role(&self, leader: Option<u64>) -> &'static str {
         match &self.status {
             Err(_) if self.address.is_none() => "not started",
             Err(failure) if failure.kind == Kind::Unreachable => "unreachable",
+            Err(_) if self.denial().is_some() => "up, denies access",
             Err(_) => "no answer",
             Ok(_) if leader == Some(self.member.id) => "leader",
             Ok(status) if status.is_learner || self.member.is_learner => "learner",

@@ -194,3 +194,31 @@ fn permissions_survive_restarts_elections_and_snapshots() {
         assert_eq!(one.done("root", &["auth", "status"], "")["enabled"], json!(true));
     }
 }
+
+#[test]
+fn the_status_shows_which_nodes_are_up_without_a_login() {
+    let mut cluster = Cluster::start(3, &[]);
+    let endpoints = cluster.endpoints();
+    let shell = Shell { endpoints: &endpoints };
+    shell.begin();
+    let roles = || {
+        let status = shell.denied("", &["status"]);
+        let nodes = status["nodes"].as_array().expect("the nodes");
+        Vec::from_iter(nodes.iter().map(|node| node["role"].clone()))
+    };
+    wait_until("all nodes require a login", || {
+        code(&run_as(&endpoints, "", "", &["status"], "")) == Some(8)
+            && roles() == ["up, denies access"; 3]
+    });
+
+    cluster.servers[1].kill();
+    cluster.servers[2].kill();
+    assert_eq!(roles(), ["up, denies access", "unreachable", "unreachable"]);
+
+    let as_root = || run_as(&endpoints, "root", "root", &["status"], "");
+    wait_until("the error tells how to see the nodes", || {
+        let output = as_root();
+        let error = String::from_utf8_lossy(&output.stderr);
+        code(&output) == Some(7) && error.contains("without a user")
+    });
+}
