@@ -130,11 +130,11 @@ impl ClusterStatus {
             return Err(denial.clone());
         }
 
-        let up = self.nodes.iter().filter(|node| node.status.is_ok()).count();
+        let up = self.nodes.iter().filter(|node| node.is_up()).count();
         let failure = Failure::new(Kind::NoLeader, "the cluster has no leader")
             .cause(format!("{up} of {} nodes are reachable", self.nodes.len()));
         let is_voter = |node: &&NodeStatus| !node.member.is_learner;
-        if self.nodes.iter().filter(is_voter).all(|node| node.status.is_ok()) {
+        if self.nodes.iter().filter(is_voter).all(NodeStatus::is_up) {
             return Err(failure.hint(
                 "check that they reach each other's peer addresses, and search their logs for \
                  `cluster identity mismatch`",
@@ -257,6 +257,12 @@ impl NodeStatus {
         Self { member, address, status }
     }
 
+    /// With authentication, a running node can refuse to tell its status.
+    fn is_up(&self) -> bool {
+        let refusal = self.status.as_ref().err();
+        refusal.is_none_or(|failure| matches!(failure.kind, Kind::Denied | Kind::NoLeader))
+    }
+
     fn denial(&self) -> Option<&Failure> {
         self.status.as_ref().err().filter(|failure| failure.kind == Kind::Denied)
     }
@@ -265,7 +271,8 @@ impl NodeStatus {
         match &self.status {
             Err(_) if self.address.is_none() => "not started",
             Err(failure) if failure.kind == Kind::Unreachable => "unreachable",
-            Err(_) if self.denial().is_some() => "up, denies access",
+            Err(failure) if failure.kind == Kind::Denied => "up, denies access",
+            Err(failure) if failure.kind == Kind::NoLeader => "up, no leader",
             Err(_) => "no answer",
             Ok(_) if leader == Some(self.member.id) => "leader",
             Ok(status) if status.is_learner || self.member.is_learner => "learner",

@@ -199,26 +199,27 @@ fn permissions_survive_restarts_elections_and_snapshots() {
 fn the_status_shows_which_nodes_are_up_without_a_login() {
     let mut cluster = Cluster::start(3, &[]);
     let endpoints = cluster.endpoints();
-    let shell = Shell { endpoints: &endpoints };
-    shell.begin();
-    let roles = || {
-        let status = shell.denied("", &["status"]);
-        let nodes = status["nodes"].as_array().expect("the nodes");
-        Vec::from_iter(nodes.iter().map(|node| node["role"].clone()))
+    Shell { endpoints: &endpoints }.begin();
+    let status = |user| run_as(&endpoints, user, user, &["status"], "");
+    let has_roles = |output: &Output, roles: [&str; 3]| {
+        let document = json_of(output);
+        (0..3).all(|node| document["nodes"][node]["role"] == roles[node])
     };
-    wait_until("all nodes require a login", || {
-        code(&run_as(&endpoints, "", "", &["status"], "")) == Some(8)
-            && roles() == ["up, denies access"; 3]
+    let fails_with = |output: &Output, exit_code, text: &str| {
+        code(output) == Some(exit_code) && String::from_utf8_lossy(&output.stderr).contains(text)
+    };
+
+    wait_until("a healthy cluster asks for a user", || {
+        let output = status("");
+        has_roles(&output, ["up, denies access"; 3]) && fails_with(&output, 8, "--user")
     });
 
     cluster.servers[1].kill();
     cluster.servers[2].kill();
-    assert_eq!(roles(), ["up, denies access", "unreachable", "unreachable"]);
-
-    let as_root = || run_as(&endpoints, "root", "root", &["status"], "");
-    wait_until("the error tells how to see the nodes", || {
-        let output = as_root();
-        let error = String::from_utf8_lossy(&output.stderr);
-        code(&output) == Some(7) && error.contains("without a user")
+    wait_until("the survivor counts as reachable", || {
+        let output = status("");
+        has_roles(&output, ["up, no leader", "unreachable", "unreachable"])
+            && fails_with(&output, 7, "1 of 3 nodes are reachable")
     });
+    wait_until("a login names the way out", || fails_with(&status("root"), 7, "without a user"));
 }
