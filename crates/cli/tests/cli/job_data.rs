@@ -88,6 +88,26 @@ fn blocks_have_whole_records_and_the_header() {
 }
 
 #[test]
+fn compressed_data_is_cut_only_on_request() {
+    let site = Site::new();
+    site.bash("seq 9999 | gzip >log.gz");
+    let run = |options, script| {
+        site.run_script(&format!("run j --replace -a log.gz {options}"), script, "")
+    };
+
+    let refused = run("--pipepart --block 4k", "touch ran");
+    assert_eq!((code(&refused), site.path("ran").exists()), (Some(2), false));
+    assert!(stderr(&refused).contains("compressed with gzip"), "{refused:?}");
+    assert_eq!(run("--pipepart", "gzip -d | tail -n 1").stdout, b"9999\n");
+
+    for (options, has_warning) in [("--pipe", true), ("--pipepart --recend=", false)] {
+        let copied = run(&format!("{options} --block 4k --reduce gunzip|tail"), "cat");
+        assert!(copied.stdout.ends_with(b"\n9999\n"), "{copied:?}");
+        assert_eq!(stderr(&copied).contains("compressed with gzip"), has_warning);
+    }
+}
+
+#[test]
 fn a_stream_continues_only_with_the_same_data_and_is_reduced_only_when_whole() {
     let site = Site::new();
     let line = "run j --pipe -N1 --resume-failed --reduce sort";

@@ -19,6 +19,7 @@ use crc32c::{crc32c, crc32c_append};
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::mpsc;
 
+use super::compression;
 use super::cutter::{Cutter, Fill, Records};
 use super::window::Window;
 use crate::host::feed::{Feed, Part, read};
@@ -176,7 +177,9 @@ impl Blocks {
         finished: Option<&HashSet<u64>>,
         emit: Emit<'_>,
     ) -> io::Result<()> {
-        let (mut cutter, header) = self.begin(source, &*source.file)?;
+        let mut cutter = Cutter::new(&*source.file);
+        let mut compression = self.check_encoding(cutter.peek()?)?;
+        let header = self.read_header(source, &mut cutter)?;
         let mut start = header.len() as u64;
         for index in 0.. {
             let is_wanted = finished.is_some_and(|finished| !finished.contains(&index));
@@ -195,6 +198,10 @@ impl Blocks {
             if size == 0 {
                 break;
             }
+            // A command such as `cat` or `wc -c` gets the right result from any parts.
+            if let Some(fault) = compression.take_if(|_| index > 0) {
+                (self.splitting.warn)(&fault);
+            }
             file.inspect(|_| self.window.add(index, size));
             emit(start..start + size, checksum)?;
             if cutter.has_ended() {
@@ -210,7 +217,9 @@ impl Blocks {
         let from = |at: u64| {
             (&*source.file).seek(SeekFrom::Start(at)).map(|_| (&*source.file).take(stamp.size - at))
         };
-        let (mut cutter, header) = self.begin(source, from(0)?)?;
+        let mut cutter = Cutter::new(from(0)?);
+        let mut compression = self.check_encoding(cutter.peek()?)?;
+        let header = self.read_header(source, &mut cutter)?;
         let identity =
             format!("{} {}.{}", stamp.size, stamp.found.mtime(), stamp.found.mtime_nsec());
         let mut start = header.len() as u64;
@@ -231,23 +240,38 @@ impl Blocks {
             if end == start {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
+            if let Some(fault) = compression.take_if(|_| end < stamp.size) {
+                return Err(io::Error::other(fault));
+            }
             emit(start..end, crc32c(identity.as_bytes()))?;
             start = end;
         }
         Ok(())
     }
 
-    /// Reads the header.
-    fn begin<'a, R: Read>(
+    /// Fails if the records cannot be found in data with this `start`. Returns what to say if it is
+    /// compressed, and has more than one block.
+    fn check_encoding(&self, start: &[u8]) -> io::Result<Option<String>> {
+        let records = &self.splitting.records;
+        let has_marks = !records.end.is_empty() || !records.start.is_empty();
+        match compression::format_of(start).filter(|_| has_marks) {
+            Some(format) => Ok(Some(format!(
+                "the data is compressed with {format}, so its blocks have no records; unpack it \
+                 into --pipe, as in `zcat FILE |`, or pass --recend '' to cut at any byte"
+            ))),
+            None if records.end == b"\n" && is_utf16(start) => {
+                Err(io::Error::other("the text is UTF-16; save it as UTF-8"))
+            }
+            None => Ok(None),
+        }
+    }
+
+    fn read_header<'a>(
         &self,
         source: &'a Source,
-        content: R,
-    ) -> io::Result<(Cutter<R>, &'a [u8])> {
+        cutter: &mut Cutter<impl Read>,
+    ) -> io::Result<&'a [u8]> {
         let Splitting { records, header_lines, .. } = &self.splitting;
-        let mut cutter = Cutter::new(content);
-        if records.end == b"\n" && is_utf16(cutter.peek()?) {
-            return Err(io::Error::other("the text is UTF-16; save it as UTF-8"));
-        }
         let lines =
             Records { end: "\n".into(), start: Vec::new(), group: 1, is_csv: records.is_csv };
         let mut header = Vec::new();
@@ -263,7 +287,7 @@ impl Blocks {
                 "all of it is the header; its lines must end with LF or CR LF",
             ));
         }
-        Ok((cutter, source.header.get_or_init(|| header)))
+        Ok(source.header.get_or_init(|| header))
     }
 
     pub(super) fn fill(&self) -> Fill {

@@ -3,6 +3,7 @@
 //! None of it passes through the engine, which stores only the names.
 
 mod blocks;
+mod compression;
 mod cutter;
 mod paths;
 mod returns;
