@@ -255,6 +255,15 @@ fn jobs_need_no_setup_and_a_repeated_run_says_that_nothing_ran() {
     }
 }
 
+#[test]
+fn a_job_without_any_input_says_so() {
+    for options in ["--quiet", "--detach", "--pipe"] {
+        let output = Site::new().feed(&format!("run backup {options} -- true"), "");
+        assert_eq!(code(&output), Some(0));
+        assert!(stderr(&output).contains("there is no input"), "{options}: {output:?}");
+    }
+}
+
 fn large_output_arrives_whole_up_to_the_limit_of_the_engine(system: System) {
     let site = Site::new();
     let numbers: String = (1..=400_000).map(|it| format!("{it}é\n")).collect();

@@ -93,8 +93,17 @@ impl Run<'_> {
         })
     }
 
-    /// Returns whether the job had finished before this run, and has got no further input.
+    /// Returns whether the job has no input, or had finished before this run and has got no more.
+    ///
+    /// It warns also under `--quiet`, because a crontab would otherwise do nothing in silence.
     pub(super) fn warn_if_nothing_ran(&self, status: &Status, tally: Option<&Tally>) -> bool {
+        if status.total == Some(0) {
+            eprint_line(
+                "warning: nothing ran: there is no input; the command runs once for each word \
+                 after :::, or for each line of standard input",
+            );
+            return true;
+        }
         let is_unchanged = |it: &Status| it.phase == Phase::Finished && it.total == status.total;
         if !self.before.as_ref().is_some_and(is_unchanged) {
             return false;
@@ -104,7 +113,6 @@ impl Run<'_> {
         let time = latest.map(|it| humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + it));
         let time = time.map(|it| format!(" at {it}")).unwrap_or_default();
         if !self.arguments.resume && !self.arguments.resume_failed {
-            // A crontab has --quiet, and would otherwise do nothing each night in silence.
             eprint_line(format!(
                 "warning: nothing ran: the job `{}` had finished{time}, and its results are old; \
                  --replace runs the inputs again",
