@@ -54,3 +54,13 @@ althing run both -S h1 --send app --basefile tool --trc out/{} -- ./tool ::: sum
 
 : Another program takes the place of ssh.
 [ "$(althing run entered --ssh 'nsenter --uts --target' -S "$(first_process 3)" -N0 -- hostname ::: 1)" = h3 ]
+
+: The run uses the master connection of its user, and never becomes that.
+shared="ssh -F $PWD/config"
+{ cat ~/.ssh/config; printf '%s\n' 'ControlMaster auto' 'ControlPath /srv/master'; } >config
+althing run guest --ssh "$shared" -S h1 -N0 -- test ! -e /srv/master ::: 1
+$shared -fN h1
+logins=$(on 1 grep -c Accepted /run/sshd.log)
+althing run rider --ssh "$shared" -S h1 -- true ::: 1
+[ "$(on 1 grep -c Accepted /run/sshd.log)" = "$logins" ]
+$shared -O exit h1

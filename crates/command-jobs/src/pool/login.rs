@@ -9,11 +9,17 @@ use althing_text::{Records, Separator};
 
 use crate::Invalid;
 
-/// Many hosts cannot share one terminal for their prompts. The others keep a user's configuration
-/// for interactive logins out of the stream, and end `ssh` if both this process and the network are
-/// gone.
-const SSH_OPTIONS: [&str; 4] =
-    ["-T", "-oBatchMode=yes", "-oRemoteCommand=none", "-oServerAliveInterval=30"];
+const SSH_OPTIONS: [&str; 5] = [
+    // Many hosts cannot share one terminal for their prompts.
+    "-oBatchMode=yes",
+    // A user's configuration for interactive logins must stay out of the stream.
+    "-T",
+    "-oRemoteCommand=none",
+    // This ends `ssh` if both this process and the network are gone.
+    "-oServerAliveInterval=30",
+    // A master would take the user's other sessions with it. One that exists is still used.
+    "-oControlMaster=no",
+];
 
 /// The way to one machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
