@@ -73,6 +73,21 @@ fn a_machine_is_paused_only_while_it_alone_fails() {
 }
 
 #[test]
+fn a_worker_for_one_job_succeeds_only_when_that_has_stopped() {
+    let site = Site::new();
+    let work = || site.feed("work --only j --until-done", "");
+    assert_eq!(code(&work()), Some(3));
+
+    site.prints("run j --detach -- ./tool ::: a b");
+    let lacking = work();
+    assert!(code(&lacking) == Some(1) && stderr(&lacking).contains("2 open"), "{lacking:?}");
+
+    site.bash("printf '#!/bin/sh\\necho $1' >tool; chmod +x tool");
+    assert_eq!([work(), work()].each_ref().map(code), [Some(0); 2]);
+    assert_eq!(site.prints("job results j"), "a\nb\n");
+}
+
+#[test]
 fn an_idle_worker_exits_while_another_finishes_the_job() {
     let site = Site::new();
     let _run = Background::of(site.command("run j -- sleep ::: 999", ""));

@@ -91,9 +91,9 @@ impl KubernetesArguments {
             "work",
             &format!("--only={}", status.name),
             &format!("--slots={}", self.slots),
-            "--wait=10s",
+            "--until-done",
         ];
-        // Without this key, a pod would find no job in a file of its own, and succeed.
+        // Without this key, a pod would look for the job in a file of its own.
         let engine = json!({ "secretKeyRef": { "name": self.secret, "key": "ALTHING_ENGINE" } });
         let container = json!({
             "name": "worker",

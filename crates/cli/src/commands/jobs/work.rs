@@ -15,8 +15,10 @@ use futures_util::stream::FuturesUnordered;
 
 use super::connection::Connection;
 use super::machine::MachineArguments;
+use super::require;
+use super::show::counts_text;
 use crate::duration;
-use crate::failure::Failure;
+use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::logging::init_logging;
 use crate::monitoring::MetricsArguments;
@@ -53,6 +55,9 @@ pub(crate) struct WorkArguments {
     /// Exit after this time without an open job
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     wait: Option<Duration>,
+    /// Exit when the jobs of --only have stopped; fail if one is missing, or cannot run here
+    #[arg(long, requires = "only", conflicts_with_all = ["wait", "idle"])]
+    until_done: bool,
     /// Exit after this time without a task, also while other workers finish a job
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     idle: Option<Duration>,
@@ -63,6 +68,13 @@ pub(crate) struct WorkArguments {
     grace: Option<Duration>,
     #[command(flatten)]
     metrics: MetricsArguments,
+}
+
+impl WorkArguments {
+    /// Returns the jobs on which the exit code depends.
+    fn awaited_jobs(&self) -> &[String] {
+        if self.until_done { &self.only } else { &[] }
+    }
 }
 
 /// Runs `althing work`.
@@ -77,6 +89,9 @@ pub(crate) async fn work(
     init_logging("warn");
     let connection = Connection::open_when_free(global).await?;
     connection.default_note().inspect(|text| note(global.format(), text));
+    for name in arguments.awaited_jobs() {
+        require(&connection.althing.jobs(name), name).await?;
+    }
     let grace = arguments.grace.unwrap_or_default();
     let (machine, commands) = arguments.machine.start(&connection.althing, grace)?;
     confirm(global.format(), "waiting for jobs");
@@ -93,6 +108,10 @@ pub(crate) async fn work(
         never = worker.machine.publish() => match never {},
         never = worker.drain_when_idle() => match never {},
         outcome = working => outcome,
+    };
+    let outcome = match outcome {
+        Ok(Outcome::Done) => worker.require_stopped_jobs().await,
+        other => other,
     };
     connection.close().await;
     outcome
@@ -127,7 +146,7 @@ async fn find_jobs(worker: &Worker<'_>) -> Result<(), Error> {
                     }
                 }
                 let has_waited = arguments.wait.is_some_and(|it| idle_since.elapsed() > it);
-                if running.is_empty() && (has_waited || is_draining) {
+                if running.is_empty() && (has_waited || is_draining || arguments.until_done) {
                     break Ok(());
                 }
                 listing.set(worker.list(LIST_INTERVAL));
@@ -150,6 +169,24 @@ struct Worker<'a> {
 impl Worker<'_> {
     async fn stopping(&self) {
         self.commands.worker.stopping().await;
+    }
+
+    /// A scheduler takes the exit code 0 for the end of the work, and starts no further worker.
+    async fn require_stopped_jobs(&self) -> Result<Outcome, Failure> {
+        for name in self.arguments.awaited_jobs() {
+            let job: CommandJob = self.althing.jobs(name);
+            let Some(status) = job.status().await?.filter(|it| !it.phase.has_stopped()) else {
+                continue;
+            };
+
+            let message = format!("this worker has left `{name}` ({})", counts_text(&status));
+            let failure = Failure::new(Kind::Other, message);
+            return Err(match self.machine.reason_for_leaving(name) {
+                Some(reason) => failure.cause(reason).hint("remove the cause, and start it again"),
+                None => failure,
+            });
+        }
+        Ok(Outcome::Done)
     }
 
     async fn drain_when_idle(&self) -> std::convert::Infallible {
