@@ -221,15 +221,24 @@ fn the_api_server_accepts_the_job_that_runs_workers() {
     let name = "A_long.name-".repeat(5);
     let prints = |line: &str| store.prints(&Vec::from_iter(line.split(' ')));
     prints(&format!("run {name} --detach --cores 3 --gpus 1 --memory 1G -- echo ::: a"));
-    let manifest = prints(&format!("job kubernetes {name} --image tools:1 --workers 7 -j 2"));
+    let manifest = prints(&format!(
+        "job kubernetes {name} --image tools:1 --workers 7 -j 2 --limits ephemeral-storage=9Gi \
+         --tolerate gpu=true:NoSchedule --tolerate spot --volume data:/data:ro \
+         --volume /srv:/srv --volume configmap/tool:/etc/tool --volume secret/keys:/keys"
+    ));
     poll("the namespace exists", || {
         plane.kubectl(&["get", "namespace", "default"], "").status.success()
     });
     let applied = plane.kubectl(&["apply", "--validate=strict", "-f-", "-ojson"], &manifest);
     assert!(applied.status.success(), "{applied:?}");
     let job: Value = serde_json::from_slice(&applied.stdout).expect("JSON");
-    let container = &job["spec"]["template"]["spec"]["containers"][0];
-    let limits = json!({ "memory": "2176Mi", "nvidia.com/gpu": "2" });
+    let pod = &job["spec"]["template"]["spec"];
+    let container = &pod["containers"][0];
+    let mount = json!({ "name": "volume-1", "mountPath": "/data", "readOnly": true });
+    assert_eq!(container["volumeMounts"][0], mount);
+    assert_eq!(pod["volumes"][0]["persistentVolumeClaim"]["claimName"], "data");
+    assert_eq!(pod["tolerations"][1], json!({ "key": "spot", "operator": "Exists" }));
+    let limits = json!({ "memory": "2176Mi", "nvidia.com/gpu": "2", "ephemeral-storage": "9Gi" });
     assert_eq!(container["resources"], json!({ "requests": { "cpu": "6" }, "limits": limits }));
     assert_eq!(job["spec"]["parallelism"], 7);
 

@@ -1,5 +1,7 @@
 //! `althing job kubernetes`: prints the Job whose pods are the workers of a job.
 
+mod pod;
+
 use std::num::NonZero;
 
 use althing::jobs::Status;
@@ -10,6 +12,7 @@ use clap::builder::NonEmptyStringValueParser;
 use serde_json::{Value, json};
 use yaml_rust2::{YamlEmitter, YamlLoader};
 
+use self::pod::PodArguments;
 use super::connection::Connection;
 use super::{limited, require};
 use crate::failure::Failure;
@@ -44,6 +47,8 @@ pub(super) struct KubernetesArguments {
     /// Secret with the variables of the workers
     #[arg(long, value_name = "NAME", default_value = "althing")]
     secret: String,
+    #[command(flatten)]
+    pod: PodArguments,
 }
 
 pub(super) async fn print_job(
@@ -115,7 +120,7 @@ impl KubernetesArguments {
                 "backoffLimit": CRASHES_MAX * u32::from(self.workers.get()),
                 "podFailurePolicy": { "rules": [evictions] },
                 "ttlSecondsAfterFinished": 600,
-                "template": { "spec": { "restartPolicy": "Never", "containers": [container] } },
+                "template": { "spec": self.pod.describe(container) },
             },
         })
     }
