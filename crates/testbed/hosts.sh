@@ -53,15 +53,18 @@ received() {
     awk -v link="v$1:" '$1 == link { print $10 }' /proc/net/dev
 }
 
-# Makes the four running hosts a cluster with 4 cores on each node.
+# Makes the four running hosts a cluster. Each node has 2 cores with 2 threads each, and 2 GPUs.
 start_slurm() {
     local n munge='mkdir /run/munge; munged -f --key-file /srv/munge --log-file /run/m --seed-file /run/s'
     export SLURM_CONF=/srv/slurm.conf
     printf '%s\n' ClusterName=t SlurmctldHost=h0 StateSaveLocation=/run/state SlurmdSpoolDir=/run/spool \
         SlurmctldLogFile=/run/slurm.log SlurmdLogFile=/run/slurm.log ProctrackType=proctrack/linuxproc \
         SelectType=select/cons_tres SlurmdParameters=config_overrides SchedulerParameters=batch_sched_delay=0 \
-        SlurmctldPidFile=/run/slurmctld.pid 'NodeName=h[1-4] CPUs=4 RealMemory=4000' \
+        SlurmctldPidFile=/run/slurmctld.pid GresTypes=gpu SelectTypeParameters=CR_Core_Memory DefMemPerCPU=500 \
+        'NodeName=h[1-4] CoresPerSocket=2 ThreadsPerCore=2 RealMemory=4000 Gres=gpu:2' \
         'PartitionName=p Nodes=ALL Default=YES' >$SLURM_CONF
+    for n in 0 1; do mknod /srv/gpu$n c 1 3; done
+    echo 'Name=gpu File=/srv/gpu[0-1]' >/srv/gres.conf
     (umask 77; head -c 128 /dev/urandom >/srv/munge)
     sh -ec "$munge; slurmctld"
     for n in 1 2 3 4; do

@@ -11,6 +11,17 @@ salloc -N4 --ntasks-per-node=2 althing run inside --slurm --cores 2 --trc {}.cop
     'cp {} {}.copy; touch /srv/at-$HOSTNAME; until ls /srv/at-h{1..4} &>/dev/null; do sleep 0.2; done' ::: f?
 [ "$(cat f?.copy | cksum)" = "$(cat f? | cksum)" ]
 
+: Each granted GPU gets a task, however the allocation has asked for it.
+for request in '--gpus=4 --exclusive' '-n4 --gpus-per-task=1' '--gres=gpu:2 -c2 --mem-per-gpu=1G'; do
+    salloc -N2 $request althing run gpus --replace --slurm --gpus 1 -N0 -- \
+        'touch /srv/seen-$HOSTNAME-$CUDA_VISIBLE_DEVICES; until [ $(ls /srv | grep -c seen) = 4 ]; do sleep 0.2; done' ::: {1..4}
+    rm /srv/seen-*
+done
+
+: A worker has its own options, also when it is submitted from an allocation.
+salloc --gpus=1 --mem-per-gpu=1G althing run hint --sbatch '-c 2 --hint=nomultithread --mem 1G' -- true ::: a
+althing run whole --sbatch --exclusive --memory 3G -- true ::: a
+
 : A batch script keeps its job on the shared disk, so a second submission runs nothing again.
 mkdir /srv/shared
 cat >batch <<'END'

@@ -3,6 +3,7 @@
 //! The run is a worker for each of them, so they need no access to the engine.
 
 mod allocation;
+mod grant;
 mod login;
 mod sbatch;
 mod seats;
@@ -90,8 +91,9 @@ impl Sources {
         needs: Option<Resources>,
         limits: (usize, Duration),
     ) -> Result<(), Invalid> {
-        if options.is_none() && slurm::is_in_allocation() {
-            self.logins.extend(slurm::allocated_nodes().await?);
+        if let Some(job) = slurm::own_job().filter(|_| options.is_none()) {
+            let unknown = Invalid::new("cannot list the nodes of this Slurm allocation");
+            self.logins.extend(slurm::nodes_of(&job).await.map_err(|it| unknown.cause(it))?);
         } else {
             self.sbatch = Some(Sbatch::new(options.unwrap_or_default(), needs, limits)?);
         }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::allocation::Allocation;
 use super::seats::State;
-use super::{Ending, Login, Pool, slurm};
+use super::{Ending, Pool, slurm};
 use crate::Invalid;
 use crate::resources::Resources;
 
@@ -75,9 +75,12 @@ impl Sbatch {
         if let Some(Resources { cores, gpus, memory_bytes }) = needs {
             let mebibytes = memory_bytes.div_ceil(u64::from(cores) << 20);
             options.extend((!has(&["--cpus-per-gpu"])).then(|| format!("--cpus-per-task={cores}")));
-            options.extend(
-                (mebibytes > 0 && !has(&["--mem"])).then(|| format!("--mem-per-cpu={mebibytes}M")),
-            );
+            // A whole node has all its cores, and seldom that much memory for each.
+            let memory = match given.iter().any(|word| word == "--exclusive") {
+                true => "--mem=0".to_owned(),
+                false => format!("--mem-per-cpu={mebibytes}M"),
+            };
+            options.extend((mebibytes > 0 && !has(&["--mem"])).then_some(memory));
             let gpus = gpus.filter(|count| *count > 0 && !has(&["--gres=", "--gpus", "-G"]));
             options.extend(gpus.map(|count| format!("--gres=gpu:{count}")));
         }
@@ -91,8 +94,7 @@ impl Sbatch {
         let (granting, granted) = mpsc::channel(1);
         let granted =
             unfold(granted, async |mut granted| Some((Ok(granted.recv().await?), granted)));
-        let work = granted
-            .try_for_each_concurrent(None, |(allocation, node)| scaler.work(allocation, node));
+        let work = granted.try_for_each_concurrent(None, |allocation| scaler.work(allocation));
         let submit = async {
             let mut queued = Vec::new();
             let given_up =
@@ -109,16 +111,23 @@ impl Sbatch {
 }
 
 impl Scaler<'_> {
-    async fn work(&self, allocation: Allocation, node: Login) -> Result<(), Error> {
-        let node = slurm::with_memory_of(&allocation.id, node).await;
-        match self.pool.employ(&node, Some(self.settings.idle)).await? {
+    async fn work(&self, allocation: Allocation) -> Result<(), Error> {
+        let (place, ending) = match slurm::nodes_of(&allocation.id).await {
+            Ok(nodes) => {
+                let ending = self.pool.employ(&nodes[0], Some(self.settings.idle)).await?;
+                (format!(" on {}", nodes[0].name), ending)
+            }
+            Err(complaint) => (String::new(), Ending::Unreachable(complaint)),
+        };
+
+        match ending {
             Ending::Done => {}
             // The next node is likely to be the same.
             Ending::Unfit(reason) => self.note_early_end(FRUITLESS_ROUNDS_MAX, reason),
             Ending::Lost(reason) | Ending::Unreachable(reason) => {
                 (self.pool.warn)(&format!(
-                    "the run lost Slurm's job {} on {}; its tasks go back: {reason}",
-                    allocation.id, node.name
+                    "the run lost Slurm's job {}{place}; its tasks go back: {reason}",
+                    allocation.id
                 ));
                 self.note_early_end(1, reason);
             }
@@ -136,7 +145,7 @@ impl Scaler<'_> {
     async fn submit(
         &self,
         queued: &mut Vec<Allocation>,
-        granting: mpsc::Sender<(Allocation, Login)>,
+        granting: mpsc::Sender<Allocation>,
     ) -> Result<String, Error> {
         let job = self.pool.althing.jobs::<(), ()>(&self.pool.status.name);
         let mut pause = LOOK_INTERVAL.0;
@@ -196,7 +205,7 @@ impl Scaler<'_> {
         Ok("the job is deleted".to_owned())
     }
 
-    async fn take_granted(&self, queued: &mut Vec<Allocation>) -> Vec<(Allocation, Login)> {
+    async fn take_granted(&self, queued: &mut Vec<Allocation>) -> Vec<Allocation> {
         let mut granted = Vec::new();
         if queued.is_empty() {
             return granted;
@@ -204,7 +213,7 @@ impl Scaler<'_> {
         let jobs = Vec::from_iter(queued.iter().map(|it| &*it.id)).join(",");
         let listing = match slurm::ask(
             "squeue",
-            &["--noheader", "--all", "--format=%i|%T|%N|%C|%r", "--jobs", &jobs],
+            &["--noheader", "--all", "--format=%i|%T|%C|%r", "--jobs", &jobs],
         )
         .await
         {
@@ -216,12 +225,10 @@ impl Scaler<'_> {
             }
         };
         for allocation in std::mem::take(queued) {
-            let mut rows = listing.lines().map(|line| Vec::from_iter(line.trim().splitn(5, '|')));
+            let mut rows = listing.lines().map(|line| Vec::from_iter(line.trim().splitn(4, '|')));
             match rows.find(|row| row[0] == allocation.id).as_deref() {
-                Some([id, "RUNNING", node, cores, _]) => {
-                    granted.push((allocation, slurm::node(id, node, cores.parse().unwrap_or(1))))
-                }
-                Some([_, "PENDING" | "CONFIGURING" | "SUSPENDED", _, cores, why]) => {
+                Some([_, "RUNNING", ..]) => granted.push(allocation),
+                Some([_, "PENDING" | "CONFIGURING" | "SUSPENDED", cores, why]) => {
                     self.estimate_size(cores.parse().unwrap_or(1));
                     self.show(if *why == "None" { "queued" } else { why });
                     queued.push(allocation);
