@@ -53,6 +53,19 @@ wait $!
 [ "$(cat out)" = "$(printf '%s 1\n' {1..8})" ]
 [ -z "$(squeue -h -t PD,R)" ]
 
+: A task that fits into no allocation uses three of them, however many the job had before.
+althing run endless --sbatch '-c 2' -j1 --workers 4 --idle 1s -- \
+    'echo $SLURM_JOB_ID >>/srv/used-{}; until [ -e /srv/end-{} ]; do sleep 0.2; done' ::: {1..4} 2>log &
+eventually runs 4
+touch /srv/end-{1..3}
+eventually runs 1
+for round in 1 2 3; do
+    eventually eval '[ "$(wc -l </srv/used-4)" = $round ]'
+    scancel "$(tail -n 1 /srv/used-4)"
+done
+exits 1 wait $!
+grep 'workers end before any task does' log
+
 : A killed submitter leaves no allocation, not even a pending one.
 althing run killed --slurm --cores 4 --workers 6 -- sleep ::: 90{1..8} &
 eventually runs 4

@@ -123,7 +123,7 @@ impl Scaler<'_> {
         match ending {
             Ending::Done => {}
             // The next node is likely to be the same.
-            Ending::Unfit(reason) => self.note_early_end(FRUITLESS_ROUNDS_MAX, reason),
+            Ending::Unfit(reason) => self.note_early_end(FRUITLESS_ROUNDS_MAX - 1, reason),
             Ending::Lost(reason) | Ending::Unreachable(reason) => {
                 (self.pool.warn)(&format!(
                     "the run lost Slurm's job {}{place}; its tasks go back: {reason}",
@@ -159,7 +159,9 @@ impl Scaler<'_> {
                 self.fruitless.take();
             }
             let (fruitless, reason) = self.fruitless.borrow().clone();
-            if fruitless >= FRUITLESS_ROUNDS_MAX * most.max(2) {
+            // A round has only the workers that the remaining tasks need.
+            let round = most.min(self.wanted_workers(status.open + status.running)).max(1);
+            if fruitless >= FRUITLESS_ROUNDS_MAX * round {
                 return Ok(format!("the workers end before any task does: {reason}"));
             }
             // A task whose worker is gone counts as running until another worker looks for tasks.
