@@ -9,16 +9,27 @@ grep '10.79.0.11 .*Host key verification failed' said
 [ "$(on 1 grep -c '^Invalid user' /run/sshd.log)" = 1 ]
 [ "$(althing run login -S nobody-else@h1,h1 -- echo ::: a)" = a ]
 
-: A home without room for the program.
+: A host with an older C library is sent nothing.
+on 2 sh -c 'printf "#!/bin/sh\necho glibc 2.12\n" >/run/getconf; chmod +x /run/getconf'
+on 2 mount --bind /run/getconf /usr/bin/getconf
+exits 1 althing run old -S h2 -- echo ::: a
+grep 'it has glibc 2.12, and this build needs 2\.' said
+[ "$(received 2)" -lt 100000 ]
+on 2 umount /usr/bin/getconf
+
+: A home without room for the program leaves it to the temporary folder, also without gzip.
 on 2 mount -o remount,size=1m /home
-exits 1 althing run home -S h2 -- echo ::: a
+on 2 mount --bind /dev/null "$(command -v gzip)"
+[ "$(althing run home -S h2 -- echo ::: a)" = a ]
+eventually eval '[ -z "$(on 2 find /tmp /home -name althing -type f)" ]'
+on 2 mount -o remount,size=1m /tmp
+exits 1 althing run home --replace -S h2 -- echo ::: a
 grep 'cannot bring this program there.*No space' said
 install_althing 2
 
 : A full disk on a host fails only what fits nowhere.
 for n in 1 2 3 4; do head -c 600k /dev/urandom >f$n; done
 head -c 2M /dev/zero >large
-on 2 mount -o remount,size=1m /tmp
 exits 1 althing run room -S 3/h2 --transfer --cleanup -- 'sleep 0.2; wc -c <{}' ::: large f?
 grep '4 done, 1 failed' said
 grep 'cannot store "large".*No space' said

@@ -7,6 +7,7 @@ hosts=h1,h2,h3,h4
 : A host that lacks the program gets it once, over its one connection.
 logins=$(on 4 grep -c Accepted /run/sshd.log)
 [ "$(althing run first -S h4 -N0 -- hostname ::: 1 2)" = $'h4\nh4' ]
+[ "$(received 4)" -lt $(($(wc -c </srv/althing) / 2)) ]
 [ "$(on 4 grep -c Accepted /run/sshd.log)" = $((logins + 1)) ]
 
 # Runs a job whose tasks print their host and their bytes to standard error.

@@ -5,6 +5,7 @@
 mod allocation;
 mod grant;
 mod login;
+mod program;
 mod sbatch;
 mod seats;
 mod shell;

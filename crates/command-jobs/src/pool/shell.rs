@@ -4,22 +4,21 @@
 //! the program, and then becomes the link.
 
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::process::Stdio;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
-use tokio::fs::File;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::program::Program;
 use super::{BROKEN, Ending, Login, slurm};
 use crate::host::{AGENT_FLAG, AGENT_VERSION, AGENT_VERSION_FLAG};
-use crate::link::wire::CHUNK_BYTES;
+use crate::link::wire::{CHUNK_BYTES, Source};
 use crate::link::{Link, Mode};
 
 /// The exit codes of `start.sh`.
@@ -174,35 +173,31 @@ async fn converse(
     from: &mut BufReader<ChildStdout>,
     to: &mut ChildStdin,
 ) -> io::Result<()> {
-    let path = std::env::current_exe()?;
-    let program = File::open(althing_os::process::own_program().as_ref().unwrap_or(&path)).await?;
-    let found = program.metadata().await?;
+    let program = Program::own()?;
     let variables = [
         ("version", AGENT_VERSION),
         ("version_flag", AGENT_VERSION_FLAG),
         ("agent_flag", AGENT_FLAG),
         ("crash_code", &CRASH_CODE.to_string()),
         ("unfit_code", &UNFIT_CODE.to_string()),
-        ("size", &found.len().to_string()),
-        ("build", &format!("{}-{:x}-{:x}", env!("CARGO_PKG_VERSION"), found.len(), found.mtime())),
-        ("own", path.to_str().filter(|_| login.is_node).unwrap_or_default()),
+        ("size", &program.size.to_string()),
+        ("build", &program.build),
+        ("own", program.path.to_str().filter(|_| login.is_node).unwrap_or_default()),
     ];
     let assign = |(name, value): (&str, &str)| format!("{name}={}\n", quote(value));
     to.write_all((variables.map(assign).concat() + include_str!("start.sh")).as_bytes()).await?;
-    if let Some(system) = listen(from).await?.strip_prefix("lacking ") {
-        let own = rustix::system::uname();
-        let own =
-            format!("{} {}", own.sysname().to_string_lossy(), own.machine().to_string_lossy());
-        if system != own {
-            return Err(io::Error::new(
-                io::ErrorKind::Unsupported,
-                format!("it runs {system}, not {own}"),
-            ));
-        }
-        upload(program, to).await?;
-        listen(from).await?;
+
+    let said = listen(from).await?;
+    let ["lacking", system, library, unpacker] = Vec::from_iter(said.split('|'))[..] else {
+        return Ok(());
+    };
+    program.require_fit(system, library)?;
+    let compressed = if unpacker.is_empty() { None } else { program.compressed().await };
+    match compressed {
+        Some(bytes) => upload(bytes, &format!("{} gzip -d", bytes.len()), to).await?,
+        None => upload(program.open().await?, &format!("{} cat", program.size), to).await?,
     }
-    Ok(())
+    listen(from).await.map(drop)
 }
 
 /// Returns what `start.sh` says next. A login can print anything before that.
@@ -216,8 +211,11 @@ async fn listen(from: &mut BufReader<ChildStdout>) -> io::Result<String> {
     Err(io::ErrorKind::UnexpectedEof.into())
 }
 
-async fn upload(mut program: File, to: &mut ChildStdin) -> io::Result<()> {
+/// The `title` has the size of the `program`, and the command that unpacks it.
+async fn upload(mut program: impl Source, title: &str, to: &mut ChildStdin) -> io::Result<()> {
     let _turn = UPLOADS.acquire().await;
+    to.write_all(format!("{title}\n").as_bytes()).await?;
+
     let mut chunk = vec![0; CHUNK_BYTES];
     while let count @ 1.. = program.read(&mut chunk).await? {
         timeout(STEP_TIMEOUT, to.write_all(&chunk[..count])).await??;

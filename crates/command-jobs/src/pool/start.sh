@@ -16,10 +16,11 @@
         [ $? -gt 100 ] && exit "$crash_code"
         exit 0
     }
-    # Creates a private folder in which programs can run.
+    # Creates a private folder in which programs can run, and that has room. Only writing shows a quota.
     prepare() {
         mkdir -p "$1" && temporary=$(mktemp -d "$1/althing-upload.XXXXXX") || return
-        : >"$temporary/althing" && chmod 700 "$temporary/althing" && "$temporary/althing" && return
+        : >"$temporary/althing" && chmod 700 "$temporary/althing" && "$temporary/althing" &&
+            head -c "$size" /dev/zero >"$temporary/althing" && return
         rm -rf "$temporary"
         false
     }
@@ -34,8 +35,10 @@
     trap 'rm -rf "$temporary"' EXIT
     prepare "$cache" || { kept=; prepare "${TMPDIR:-/tmp}"; } || exit "$unfit_code"
     new=$temporary/althing
-    say "lacking $(uname -sm)"
-    head -c "$size" >"$new" || exit "$unfit_code"
+    say "lacking|$(uname -sm)|$(getconf GNU_LIBC_VERSION 2>/dev/null)|$(command -v gzip)"
+    read -r sent unpack || exit 1
+    # A link that breaks meanwhile is worth another try.
+    head -c "$sent" | $unpack >"$new"
     [ $(($(wc -c <"$new"))) = "$size" ] || exit 1
     "$new" "$version_flag" </dev/null >/dev/null || exit "$unfit_code"
     [ -n "$kept" ] || start "$new"
