@@ -53,6 +53,14 @@ althing run both -S h1 --send app --basefile tool --trc out/{} -- ./tool ::: sum
 [ "$(cat out/sum)" = $'sent\n1500000' ]
 [ -z "$(for n in 1 2 3 4; do on $n find /tmp -type f; done)" ]
 
+: A setup command has the functions of a login, and gives its variables to the tasks.
+on 3 sh -c 'echo "module() { export LOADED=\$2; echo noise; cat; }" >/home/me/.profile'
+[ "$(althing run loaded -S h3 --setup "module load 'a tool'" -- printenv ::: LOADED)" = 'a tool' ]
+for setup in 'ls absent' 'ls absent; exit 0'; do
+    exits 1 althing run unloaded -S h3 --setup "$setup" -- true ::: 1
+    grep 'setup has failed: .*absent' said
+done
+
 : Another program takes the place of ssh.
 [ "$(althing run entered --ssh 'nsenter --uts --target' -S "$(first_process 3)" -N0 -- hostname ::: 1)" = h3 ]
 

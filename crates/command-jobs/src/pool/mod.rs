@@ -67,6 +67,7 @@ pub struct Pool<'a> {
     lease: Duration,
     slots: SlotCount,
     warn: Warn,
+    setup: Option<&'a str>,
     /// The number of tasks that the newest node of Slurm runs at once, or zero.
     latest_size: AtomicU32,
     stop: CancellationToken,
@@ -122,9 +123,17 @@ impl<'a> Pool<'a> {
             lease: submitter.lease,
             slots,
             warn,
+            setup: None,
             latest_size: AtomicU32::new(0),
             stop: CancellationToken::new(),
         }
+    }
+
+    /// Sets the shell code that each started machine runs before its worker.
+    #[must_use]
+    pub const fn with_setup(mut self, setup: Option<&'a str>) -> Self {
+        self.setup = setup;
+        self
     }
 
     pub(crate) fn for_calls(
@@ -140,6 +149,7 @@ impl<'a> Pool<'a> {
             lease: calls.settings.lease,
             slots: SlotCount::CORES,
             warn: calls.settings.warn,
+            setup: None,
             latest_size: AtomicU32::new(0),
             stop: CancellationToken::new(),
         }
@@ -222,13 +232,13 @@ impl<'a> Pool<'a> {
 
     /// Starts a process on a machine, and passes it tasks until it is `idle` for this long.
     async fn employ(&self, login: &Login, idle: Option<Duration>) -> Result<Ending, Error> {
-        let (shell, link) =
-            match self.stop.run_until_cancelled(Shell::start(login, self.work.agent())).await {
-                None => return Ok(Ending::Done),
-                Some(Err(Ending::Unfit(reason))) => return Ok(self.dismiss(&login.name, reason)),
-                Some(Err(ending)) => return Ok(ending),
-                Some(Ok(started)) => started,
-            };
+        let start = Shell::start(login, self.setup, self.work.agent());
+        let (shell, link) = match self.stop.run_until_cancelled(start).await {
+            None => return Ok(Ending::Done),
+            Some(Err(Ending::Unfit(reason))) => return Ok(self.dismiss(&login.name, reason)),
+            Some(Err(ending)) => return Ok(ending),
+            Some(Ok(started)) => started,
+        };
         let end = link.ended();
         let ending = self.use_link(link, Some(login), idle, shell.has_crashed()).await?;
         let last_words = match end.await {

@@ -26,6 +26,8 @@ const CRASH_CODE: i32 = 70;
 const UNFIT_CODE: i32 = 71;
 /// That of an agent that the machine must have.
 const LACKING_CODE: i32 = 72;
+/// That of the user's setup command.
+const SETUP_CODE: i32 = 73;
 /// Maximum wait for each step of the start.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum wait for an exit: after the link has broken, and while the other side cleans up.
@@ -49,8 +51,13 @@ struct Exit {
 }
 
 impl Shell {
-    /// `agent` is shell code that runs in place of this program, and says `starting` itself.
-    pub(super) async fn start(login: &Login, agent: Option<&str>) -> Result<(Self, Link), Ending> {
+    /// `setup` is shell code that runs first. `agent` is shell code that runs in place of this
+    /// program, and says `starting` itself.
+    pub(super) async fn start(
+        login: &Login,
+        setup: Option<&str>,
+        agent: Option<&str>,
+    ) -> Result<(Self, Link), Ending> {
         let program = &login.command[0];
         let mut command =
             if login.is_node { slurm::command(program) } else { Command::new(program) };
@@ -64,11 +71,16 @@ impl Shell {
         let mut from = BufReader::new(child.stdout.take().expect("it is a pipe"));
         let exit = AbortOnDropHandle::new(althing_spawn::task(wait(child)));
         let shell = Self(exit.map(Result::unwrap_or_default).boxed().shared());
-        let started = match agent {
-            Some(code) => start_installed(code, &mut from, &mut to).await,
-            None => converse(login, &mut from, &mut to).await,
+        let start = async {
+            if let Some(code) = setup {
+                set_up(code, &mut from, &mut to).await?;
+            }
+            match agent {
+                Some(code) => start_installed(code, &mut from, &mut to).await,
+                None => converse(login, &mut from, &mut to).await,
+            }
         };
-        match started {
+        match start.await {
             Ok(()) => Ok((shell, Link::new(tokio::io::join(from, to), Mode::Client))),
             Err(error) => {
                 drop(to);
@@ -122,6 +134,10 @@ impl Exit {
             _ if self.code == Some(LACKING_CODE) => Ending::Unfit(format!(
                 "its worker does not start (choose its Python with `python=`): {said}"
             )),
+            _ if self.code == Some(SETUP_CODE) => Ending::Unfit(match self.last_line() {
+                Some(said) => format!("its --setup has failed: {said}"),
+                None => "its --setup has failed".to_owned(),
+            }),
             _ if REFUSALS.iter().any(|it| self.errors.contains(it)) => Ending::Unfit(format!(
                 "{said}; `ssh` must log in without a prompt, so check the host's key once, and use \
                  ssh-agent or ControlMaster"
@@ -147,6 +163,31 @@ async fn wait(mut child: Child) -> Exit {
     let _ = timeout(Duration::from_millis(100), read()).await;
     let code = child.wait().await.ok().and_then(|status| status.code());
     Exit { code, errors: String::from_utf8_lossy(&tail).into_owned() }
+}
+
+/// Replaces the remote shell with one that has the variables which `code` exports.
+async fn set_up(
+    code: &str,
+    from: &mut BufReader<ChildStdout>,
+    to: &mut ChildStdin,
+) -> io::Result<()> {
+    // The input is the dialogue, which neither the profile nor `code` may read.
+    let script = format!(
+        "trap 'exit {SETUP_CODE}' EXIT; printf '\\nalthing-says began\\n'; eval \"$1\" >&2 3<&- && \
+         printf '\\nalthing-says ended\\n' && exec sh <&3 3<&-"
+    );
+    // Only a login shell has `module`, and `source` needs bash.
+    let line = format!(
+        "exec \"$(command -v bash || echo sh)\" -l -c {} setup {} 3<&0 </dev/null\n",
+        quote(&script),
+        quote(code)
+    );
+    to.write_all(line.as_bytes()).await?;
+    listen(from).await?;
+
+    // It can install programs, which takes any time.
+    from.fill_buf().await?;
+    listen(from).await.map(drop)
 }
 
 async fn start_installed(

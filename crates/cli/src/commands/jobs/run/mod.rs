@@ -278,6 +278,7 @@ impl<'a> Run<'a> {
         };
         let slots = self.arguments.machine.slots_elsewhere();
         let pool = Pool::new(&self.connection.althing, (&assignment, &self.submitter), slots, warn);
+        let pool = pool.with_setup(self.arguments.pool.setup.as_deref());
         Ok(tokio::try_join!(here, pool.work(&self.sources, self.leave(Stage::Working)))
             .map(drop)?)
     }

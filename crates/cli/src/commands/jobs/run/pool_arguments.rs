@@ -16,6 +16,7 @@ use crate::failure::Failure;
 #[command(next_help_heading = "Machines")]
 #[command(group = group("hosts", ["sshlogin", "sshloginfile"]))]
 #[command(group = group("nodes", ["slurm", "sbatch"]))]
+#[command(group = group("machines", ["sshlogin", "sshloginfile", "slurm", "sbatch"]))]
 pub(super) struct PoolArguments {
     /// Run the tasks on these hosts, through ssh: `[CORES/][USER@]HOST[:PORT]` with commas between
     /// them, and `:` for this machine
@@ -27,6 +28,10 @@ pub(super) struct PoolArguments {
     /// Run this in place of `ssh`, as in 'ssh -F config'
     #[arg(long, value_name = "COMMAND", requires = "hosts")]
     ssh: Option<String>,
+    /// Run this in a login shell of each host or node first, as in 'module load python'; its tasks
+    /// get the variables that it exports
+    #[arg(long, value_name = "COMMAND", requires = "machines")]
+    pub(super) setup: Option<String>,
     /// Run the tasks on all nodes of this Slurm allocation; outside of one, submit workers
     #[arg(long)]
     slurm: bool,
@@ -93,6 +98,6 @@ impl Machines {
 }
 
 /// The workers of these options end with the run.
-fn group(name: &'static str, options: [&'static str; 2]) -> ArgGroup {
+fn group<const COUNT: usize>(name: &'static str, options: [&'static str; COUNT]) -> ArgGroup {
     ArgGroup::new(name).args(options).multiple(true).conflicts_with("detach")
 }
