@@ -13,6 +13,7 @@ mod link;
 pub mod needs;
 #[doc(hidden)]
 pub mod origin;
+mod pattern;
 #[doc(hidden)]
 pub mod pool;
 mod protocol;

@@ -6,7 +6,7 @@
 //! Start, the common files    -->     <--  Ready or Unfit; later Leaving
 //! Sent                       -->     <->  the files of --send
 //! Run                        -->     <--  Admitted
-//!      its files, its block  -->     <--  Output ...; Files, the returned files; Ended
+//!      its files, its block  -->     <--  Output ...; Files, those that return; Rest, the others; Ended
 //! Stop                       -->
 //! ```
 
@@ -14,10 +14,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::pattern::Pattern;
 use crate::stored::{Description, Input, Output, Parameters, Text};
 
 /// Both ends of a link must have the same. The last number counts the changes of the messages.
-pub(crate) const VERSION: &str = concat!("althing ", env!("CARGO_PKG_VERSION"), " agent 1");
+pub(crate) const VERSION: &str = concat!("althing ", env!("CARGO_PKG_VERSION"), " agent 2");
 
 /// All that a host knows of a job.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -48,8 +49,20 @@ pub(crate) struct Order {
     /// These paths start at the submitter's working folder.
     pub(crate) transfers: Vec<Text>,
     pub(crate) returns: Vec<Text>,
+    pub(crate) patterns: Vec<Pattern>,
     /// Whether it has found a disk full, which the tasks beside it may have caused.
     pub(crate) runs_alone: bool,
+}
+
+impl Order {
+    pub(crate) const fn has_returns(&self) -> bool {
+        !self.returns.is_empty() || !self.patterns.is_empty()
+    }
+
+    /// Returns the paths that travel back, given the `matches` of the patterns.
+    pub(crate) fn returns_with(&self, matches: &[Text]) -> Vec<Text> {
+        [&self.returns[..], matches].concat()
+    }
 }
 
 pub(crate) type Verdict = Result<Ran, Setback>;
@@ -135,6 +148,8 @@ pub(crate) enum Event {
     Admitted,
     /// The payload continues the stream with this number.
     Output(usize),
-    Files,
+    /// It has the matches of the patterns.
+    Files(Vec<Text>),
+    Rest,
     Ended(Box<Verdict>),
 }

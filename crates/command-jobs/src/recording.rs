@@ -99,17 +99,23 @@ impl Recording {
         self.fault.get().cloned().map_or(Ok(()), Err)
     }
 
-    /// Returns standard output and standard error as a result holds them.
-    pub(crate) async fn store(self, job: &CommandJob, is_whole: bool) -> io::Result<[Stream; 2]> {
+    /// Returns standard output and standard error as a result holds them, beside `other_bytes`.
+    pub(crate) async fn store(
+        self,
+        job: &CommandJob,
+        is_whole: bool,
+        other_bytes: usize,
+    ) -> io::Result<[Stream; 2]> {
         // The start of an output must not pass for all of it.
         let stdout = if is_whole { self.stdout } else { Spool::default() };
+        let room = self.limits.json_bytes.saturating_sub(other_bytes) as u64;
         let mut streams = <[Stream; 2]>::default();
         for ((stream, spool), share) in
             streams.iter_mut().zip([stdout, self.stderr]).zip(INLINE_SHARES)
         {
             let mut content = spool.read_from(0);
             let size = spool.size();
-            if size > self.limits.json_bytes as u64 * share / 1024 {
+            if size > room * share / 1024 {
                 *stream =
                     Stream::Attached(job.attach(content, size).await.map_err(io::Error::other)?);
             } else if size > 0 {

@@ -89,11 +89,32 @@ pub struct Parameters {
     pub resources: Option<Resources>,
     /// Whether the folder of a task is removed after it.
     pub cleans_up: bool,
+    pub rest: RestPolicy,
     /// Where those folders are, in place of each machine's `TMPDIR`.
     pub temporary_folder: Option<Text>,
     /// Stands for the version of [`Files::common`].
     pub common_stamp: Option<u32>,
     pub block_bytes: Option<u64>,
+}
+
+/// What becomes of the files that a task has made in its folder, and has not returned.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestPolicy {
+    /// They stay on its machine.
+    #[default]
+    Keep,
+    /// They travel to this folder of the submitter.
+    Return(Text),
+    Discard,
+}
+
+/// The files that a task has left on its machine.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Kept {
+    pub folder: Text,
+    pub count: usize,
+    /// The path of the first, from that folder.
+    pub example: Text,
 }
 
 /// The result of one command.
@@ -116,6 +137,11 @@ pub struct Output {
     /// How the machine differs from the submitter's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+    /// The returned paths that patterns have matched.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub matches: Vec<Text>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept: Option<Kept>,
     /// The positions of the returned paths that the submitter did not have before.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub new_paths: Vec<usize>,
@@ -205,6 +231,11 @@ impl Default for Stream {
 impl Text {
     pub fn as_path(&self) -> &Path {
         Path::new(OsStr::from_bytes(&self.0))
+    }
+
+    /// Returns about the room that a returned path takes in a result, with its position.
+    pub(crate) fn stored_size(&self) -> usize {
+        json!(self).to_string().len() + 8
     }
 
     pub fn of_path(path: impl AsRef<Path>) -> Self {

@@ -18,7 +18,8 @@ fn a_task_gets_only_its_files_and_returns_only_what_was_named() {
     );
     let script = "find . -type f | sort; touch stray; mkdir out; cp -r {} out; rm -r {}";
     let absolute = site.path("d").canonicalize().expect("it exists");
-    let output = site.run_script("run j --trc out", script, &absolute.to_string_lossy());
+    let output =
+        site.run_script("run j --trc out --discard-rest", script, &absolute.to_string_lossy());
     assert_eq!(output.stdout, b"./d/link\n./d/sub/a\n", "{output:?}");
     let found = site.bash("find . -type f ! -name 'engine*' | sort | xargs");
     assert_eq!(found, "./d/sub/a ./other ./out/d/link ./out/d/sub/a ./out/old\n");
@@ -38,9 +39,60 @@ fn a_task_that_fails_or_lacks_a_file_returns_nothing() {
         ("--trc {}", "rm {}; mkdir {}", "a", "another kind of file"),
         ("--trc same", "cp {} same", "a\nb", "returns \"same\" too"),
     ] {
-        assert_fails(&site, &format!("run j --replace {options}"), script, input, cause);
+        assert_fails(
+            &site,
+            &format!("run j --replace --discard-rest {options}"),
+            script,
+            input,
+            cause,
+        );
         assert_eq!(site.bash("cat a; find . -name '.althing*'"), "old\n", "{options}");
     }
+}
+
+#[test]
+fn what_a_task_has_made_and_not_returned_is_kept_and_named() {
+    let site = Site::new();
+    site.bash("echo 1 | tee in tool");
+    let script = "cp {} {}.out; echo 2 >{}.index; mkdir deep; echo 3 | tee deep/log ../above";
+    let run = |options: &str| {
+        site.bash("rm -rf tmp");
+        let line = format!("run j --replace --quiet --tmpdir tmp --basefile tool {options}");
+        let output = site.run_script(&line, script, "in");
+        (output, site.bash("find tmp -type f -printf '%f\\n' | sort | xargs"))
+    };
+
+    let (output, left) = run("--trc {}.out");
+    assert_eq!((code(&output), &*left), (Some(0), "above in.index log\n"));
+    let said = stderr(&output);
+    let named = said.lines().nth(1).and_then(|line| line.split_once(':')).expect(&said).1;
+    assert!(said.contains("3 files") && std::path::Path::new(named).is_file(), "{said}");
+    let folder = site.json("job results j")["kept"].as_str().expect("a folder").to_owned();
+    assert_eq!(site.file(&format!("{folder}/deep/log")), "3\n");
+
+    let (output, left) = run("--trc {}.out --discard-rest");
+    assert_eq!((stderr(&output), &*left), (String::new(), "\n"));
+
+    let (output, left) = run("--trc absent --return-rest rest");
+    assert_eq!((code(&output), &*left), (Some(1), "\n"));
+    assert_eq!(site.bash("cd rest/1; cat in.out in.index deep/log __/above"), "1\n2\n3\n3\n");
+}
+
+#[test]
+fn a_pattern_returns_what_the_task_has_made() {
+    let site = Site::new();
+    site.bash("mkdir in; touch in/a 'in/*' in/a.old");
+    let line = "run j --basefile in/a.old --trc {}.* --return out/*-{#}";
+    let script = "touch {}.x {}.y in/other.x; mkdir out/d-{#}; touch out/d-{#}/f";
+    let expected = "in/* in/*.x in/*.y in/a in/a.old in/a.x in/a.y out/d-1/f out/d-2/f\n";
+    // The second list has the returned files too.
+    for inputs in ["in/*\nin/a", "in/*\nin/*.x\nin/a\nin/a.y"] {
+        let output = site.run_script(&format!("{line} --discard-rest"), script, inputs);
+        assert_eq!(code(&output), Some(0), "{output:?}");
+        assert_eq!(site.bash("find in out -type f | LC_ALL=C sort | xargs"), expected);
+    }
+
+    assert_fails(&site, "run none --trc *.png", ": {}", "in/a", "\"*.png\": the task has made no");
 }
 
 #[test]
@@ -135,7 +187,7 @@ fn a_file_may_grow_while_it_is_split_but_not_change() {
 fn common_files_are_real_files_and_no_task_sees_the_changes_of_another() {
     let site = Site::new();
     site.bash("mkdir ref; echo 1 >ref/small; head -c 5000000 /dev/zero >ref/large");
-    let line = "run j -j1 -N0 --cleanup --basefile ref";
+    let line = "run j -j1 -N0 --cleanup --discard-rest --basefile ref";
     let script = "find ref -type f | sort; cat ref/small; echo 2 >ref/small";
     let expected = "ref/large\nref/small\n1\n".repeat(2);
     assert_eq!(site.run_script(line, script, "a\nb").stdout, expected.as_bytes());
@@ -170,7 +222,8 @@ fn a_change_to_a_file_that_went_and_returned_is_noticed() {
         let site = Site::new();
         site.bash("mkdir a; echo 1 | tee a/in a/old");
         let script = ": {}; echo 2 | tee -a a/in a/new; rm -f a/old";
-        let run = || code(&site.run_script(&format!("run j {flags}"), script, input));
+        let run =
+            || code(&site.run_script(&format!("run j --discard-rest {flags}"), script, input));
         assert_eq!([run(), run()], [Some(0); 2], "{flags} {input}");
         assert_eq!(site.file("a/in"), "1\n2\n");
         site.bash("echo 3 >a/in");
@@ -203,7 +256,7 @@ fn an_absolute_path_in_a_flag_is_refused_with_its_relative_spelling() {
 #[test]
 fn a_folder_returns_without_its_links_to_nothing() {
     let site = Site::new();
-    let line = "run j --replace --cleanup --return {}";
+    let line = "run j --replace --cleanup --discard-rest --return {}";
     let output = site.run_script(line, "mkdir {}; ln -s absent {}/link; touch {}/file", "d");
     assert!(stderr(&output).contains("does not return: \"d/link\""), "{output:?}");
     assert_eq!(site.bash("ls d"), "file\n");

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io::{self, Read as _};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,10 +11,11 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::delivery::Delivery;
 use super::workspace::{Workspace, Workspaces};
 use super::{Executor, Host, Placement, feed};
 use crate::link::wire::{self, CHUNK_BYTES, Sink, Source};
-use crate::link::{Link, Stream, tree};
+use crate::link::{Link, Stream};
 use crate::protocol::{Event, Notice, Order, Plan, Ready, Request, Setback, VERSION, Verdict};
 use crate::recording::Recording;
 use crate::scratch;
@@ -70,7 +70,7 @@ struct Agent {
     host: Arc<Host>,
     slots: Slots,
     executor: Executor,
-    workspaces: Option<Workspaces>,
+    workspaces: Option<Arc<Workspaces>>,
     /// Ends all commands.
     stop: CancellationToken,
     /// Ends one command, by its number.
@@ -106,7 +106,7 @@ impl Agent {
         let executor = Executor::new(host, plan, changes, false).await?;
         let workspaces = match &executor.plan.description.files {
             Some(files) => {
-                Some(Workspaces::new(&executor.plan, &files.common, sent, control).await?)
+                Some(Arc::new(Workspaces::new(&executor.plan, &files.common, sent, control).await?))
             }
             None => None,
         };
@@ -200,10 +200,12 @@ impl Agent {
         let slots = (self.slots == Slots::OfHost).then(|| self.host.settings.worker.slots());
         let admitted = self.executor.admission.admit(order, slots, stop.cancelled()).await?;
         wire::send(to, Event::Admitted).await?;
+        let mut filled = None;
         if let Some((all, workspace)) = self.workspaces.as_ref().zip(workspace) {
-            stop.run_until_cancelled(all.fill(workspace, order, from))
-                .await
-                .ok_or(Setback::Stopped)??;
+            let fill = stop.run_until_cancelled(all.fill(workspace, order, from));
+            let before = fill.await.ok_or(Setback::Stopped)??;
+            filled =
+                Some((Delivery { all, workspace, order, policy: &plan.parameters.rest }, before));
         }
         let folder = workspace.map(Workspace::folder);
         let recording = Recording::new(plan.limits, plan.parameters.scratch_folder());
@@ -220,23 +222,9 @@ impl Agent {
         };
         let (verdict, forwarded) = tokio::join!(command, forward(&recording, to, &ended));
         let mut ran = forwarded.and(verdict)?;
-        if let Some(all) = &self.workspaces {
-            all.require_same_common().await?;
-        }
-        if let Some(folder) = folder.filter(|_| ran.failure.is_none() && !order.returns.is_empty())
-        {
-            wire::send(to, Event::Files).await?;
-            let skips = |link: &Path| {
-                let link = link.strip_prefix(&folder).unwrap_or(link);
-                ran.output.warning = Some(format!("a link to nothing does not return: {link:?}"));
-                true
-            };
-            match tree::send_skipping(to, &folder, &order.returns, skips).await {
-                Err(tree::Fault::Unreadable(why)) => {
-                    ran.failure = Some(format!("cannot return {why}"))
-                }
-                sent => sent.map_err(|_| Setback::Lost)?,
-            }
+        if let Some((delivery, before)) = filled {
+            delivery.all.require_same_common().await?;
+            delivery.deliver(before, &mut ran, to).await?;
         }
         Ok(ran)
     }

@@ -4,8 +4,10 @@
 mod admission;
 pub(crate) mod agent;
 mod common;
+mod delivery;
 mod executor;
 pub(crate) mod feed;
+mod made;
 mod tasks;
 mod workspace;
 

@@ -8,8 +8,10 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use althing_process::blocking;
+use parking_lot::Mutex;
 
 use super::common::Common;
+use super::made::Inventory;
 use crate::link::tree::{self, Durability, Fault};
 use crate::link::wire::Source;
 use crate::protocol::{Order, Plan, Setback};
@@ -21,6 +23,10 @@ pub(super) struct Workspaces {
     root: PathBuf,
     /// `None` if the folders stay.
     scratch: Option<Scratch>,
+    /// The start of the name of a folder that stays.
+    lasting_prefix: String,
+    /// What outlasts the scratch folder, once a task has left a file.
+    lasting: Mutex<Option<PathBuf>>,
     /// The submitter's working folder.
     start: PathBuf,
     /// The files of `--basefile` and `--send`.
@@ -29,7 +35,7 @@ pub(super) struct Workspaces {
 
 #[derive(Clone)]
 pub(super) struct Workspace {
-    root: PathBuf,
+    pub(super) root: PathBuf,
     start: PathBuf,
 }
 
@@ -42,7 +48,8 @@ impl Workspaces {
         from: &mut impl Source,
     ) -> Result<Self, String> {
         let parent = plan.parameters.scratch_folder();
-        let kept_as = (!plan.parameters.cleans_up).then(|| format!("althing-job-{}.", plan.name));
+        let lasting_prefix = format!("althing-job-{}.", plan.name);
+        let kept_as = (!plan.parameters.cleans_up).then(|| lasting_prefix.clone());
         let create = move || {
             let created = match kept_as {
                 Some(prefix) => scratch::private_folder(&parent, &prefix).map(|it| (it, None)),
@@ -67,7 +74,14 @@ impl Workspaces {
             blocking(complete).await.map_err(|error| shared.unwritable("the common files", &error))
         };
         match receive.await {
-            Ok(common) => Ok(Self { root, scratch, start, common: Arc::new(common) }),
+            Ok(common) => Ok(Self {
+                root,
+                scratch,
+                lasting_prefix,
+                lasting: Mutex::default(),
+                start,
+                common: Arc::new(common),
+            }),
             Err(Setback::OfTask(reason) | Setback::NoRoom(reason) | Setback::OfMachine(reason)) => {
                 Err(reason)
             }
@@ -87,32 +101,49 @@ impl Workspaces {
         })
     }
 
+    pub(super) const fn cleans_up(&self) -> bool {
+        self.scratch.is_some()
+    }
+
+    /// Returns a folder beside the root, which no cleanup removes. It blocks.
+    pub(super) fn lasting_folder(&self) -> io::Result<PathBuf> {
+        let mut lasting = self.lasting.lock();
+        let folder = match lasting.take() {
+            Some(folder) => folder,
+            None => scratch::private_folder(&self.root.with_file_name(""), &self.lasting_prefix)?,
+        };
+        Ok(lasting.insert(folder).clone())
+    }
+
     pub(super) fn named(&self, name: &str) -> Workspace {
         Workspace { root: self.root.join(name), start: self.start.clone() }
     }
 
-    /// Receives a task's files, and adds the common ones.
+    /// Receives a task's files, and adds the common ones. Returns all that it then has.
     pub(super) async fn fill(
         &self,
         workspace: &Workspace,
         order: &Order,
         from: &mut impl Source,
-    ) -> Result<(), Setback> {
+    ) -> Result<Inventory, Setback> {
         workspace.receive(&order.transfers, from).await?;
         let returns = Vec::from_iter(order.returns.iter().map(|it| workspace.place(it.as_path())));
+        let searched = order.patterns.iter().map(|it| workspace.place(&it.fixed_folder()));
+        let searched = Vec::from_iter(searched);
         let common = self.common.clone();
         let own = workspace.clone();
         let furnish = move || {
             fs::create_dir_all(own.folder())?;
             returns.iter().filter_map(|path| path.parent()).try_for_each(fs::create_dir_all)?;
-            common.add_to(&own.root, &returns)
+            searched.iter().try_for_each(fs::create_dir_all)?;
+            common.add_to(&own.root, &returns).map(|()| Inventory::of(&own))
         };
         blocking(furnish).await.map_err(|error| workspace.unwritable("its folders", &error))
     }
 
     /// Removes the folder, unless the user keeps those in which a command `has_run`.
     pub(super) async fn leave(&self, workspace: Workspace, has_run: bool) {
-        if self.scratch.is_some() || !has_run {
+        if self.cleans_up() || !has_run {
             blocking(move || scratch::remove(&workspace.root)).await;
         }
     }

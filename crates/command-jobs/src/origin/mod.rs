@@ -22,6 +22,7 @@ use tokio::sync::watch;
 pub use self::blocks::{BlockSize, Blocks, Splitting};
 pub use self::cutter::Records;
 use self::paths::Rules;
+pub(crate) use self::paths::way_to;
 pub(crate) use self::returns::Attempt;
 use self::returns::Returns;
 pub(crate) use self::stamp::Versions;
@@ -29,6 +30,7 @@ use crate::Invalid;
 use crate::host::Feed;
 use crate::inputs::Inputs;
 use crate::link::tree::is_staging;
+use crate::pattern::Pattern;
 use crate::protocol::{Order, Setback};
 use crate::stored::{CommandJob, Description, FinishedCommand, Parameters, Text};
 use crate::template::Row;
@@ -199,14 +201,17 @@ impl Origin {
     pub(crate) fn equip(&self, order: &mut Order) -> Result<Option<Feed<'static>>, Setback> {
         let feed = self.blocks.as_ref().map(|it| it.feed(order.index, &order.input)).transpose()?;
         let paths = self.rules.apply(&mut order.input, order.index);
-        [order.transfers, order.returns] = paths.map_err(|it| Setback::OfTask(it.to_line()))?;
+        let [transfers, returns] = paths.map_err(|it| Setback::OfTask(it.to_line()))?;
+        order.transfers = transfers;
+        (order.returns, order.patterns) = Pattern::separate(returns);
         Ok(feed)
     }
 
     async fn changed_transfers(&self, job: u32, task: &FinishedCommand) -> Option<Vec<Text>> {
         let output = task.output.as_ref().filter(|_| task.failure.is_none())?;
         let then = output.transfers_stamp?;
-        let [transfers, returns] = self.rules.apply(&mut task.input.clone(), task.index).ok()?;
+        let [transfers, _] = self.rules.apply(&mut task.input.clone(), task.index).ok()?;
+        let returns = self.returned_by(task);
         let read = move || {
             // People delete what is converted, to make room.
             let exists = transfers.iter().all(|path| path.as_path().exists());
@@ -218,13 +223,16 @@ impl Origin {
         (now != Ok(then)).then_some(transfers)
     }
 
+    /// Returns the plain paths, and then the matches of the patterns.
     fn returned_by(&self, task: &FinishedCommand) -> Vec<Text> {
         if task.failure.is_some() || !self.rules.has_returns() {
             return Vec::new();
         }
         let [_, returns] =
             self.rules.apply(&mut task.input.clone(), task.index).unwrap_or_default();
-        returns
+        let (mut paths, _) = Pattern::separate(returns);
+        paths.extend(task.output.iter().flat_map(|output| output.matches.clone()));
+        paths
     }
 }
 

@@ -32,8 +32,9 @@ impl Rules {
             }
             label => Ok(label),
         };
-        let labels = |texts: &[Text]| texts.iter().map(label).collect::<Result<_, _>>();
-        let rules = Self { start, labels: [labels(&files.transfers)?, labels(&files.returns)?] };
+        let labels = |texts: &[Text]| texts.iter().map(label).collect::<Result<Vec<_>, _>>();
+        let returns = labels(&files.returns)?.into_iter().map(Label::with_wildcards).collect();
+        let rules = Self { start, labels: [labels(&files.transfers)?, returns] };
         for common in &files.common {
             let path = common.as_path();
             let folder = rules.relative(&common.0)?;
@@ -157,7 +158,8 @@ impl Files {
     }
 }
 
-fn way_to(path: &Path, start: &Path) -> Text {
+/// Returns the relative path from the folder `start` to `path`.
+pub(crate) fn way_to(path: &Path, start: &Path) -> Text {
     let common = path.iter().zip(start).take_while(|(own, start)| own == start).count();
     let up = start.iter().skip(common).map(|_| "..".as_ref());
     let relative = Text::of_path(PathBuf::from_iter(up.chain(path.iter().skip(common))));

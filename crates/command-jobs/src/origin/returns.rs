@@ -20,7 +20,7 @@ use super::{CONTINUE_HINT, Versions};
 use crate::host::feed;
 use crate::link::tree::{self, Durability, Fault, STAGING_PREFIX};
 use crate::link::wire::Source;
-use crate::protocol::{Order, Setback};
+use crate::protocol::Setback;
 use crate::scratch;
 use crate::stored::Text;
 
@@ -82,22 +82,21 @@ impl Returns {
     /// Returns `None` if the host lacks a file, which its verdict names.
     pub(crate) async fn stage(
         &self,
-        job: u32,
-        order: &Order,
+        attempt: Attempt,
+        paths: Vec<Text>,
         from: &mut impl Source,
     ) -> Result<Option<Staged>, Setback> {
-        let Order { index, token, .. } = *order;
-        let places = self.places(Attempt { job, index, token }, &order.returns);
+        let index = attempt.index;
+        let places = self.places(attempt, &paths);
         let mut staged = Staged { places, new_paths: Vec::new() };
         match tree::receive(from, &staged.places, Durability::Synced).await {
             Ok(()) => {}
             Err(Fault::Link) => return Err(Setback::Lost),
             Err(Fault::Unreadable(_)) => return Ok(None),
             Err(Fault::Unwritable(at, error)) => {
-                return Err(unwritable(order.returns[at].as_path(), &error));
+                return Err(unwritable(paths[at].as_path(), &error));
             }
         }
-        let paths = order.returns.clone();
         let owners = self.owners.clone();
         let check = move || {
             for (at, path) in paths.iter().map(Text::as_path).enumerate() {

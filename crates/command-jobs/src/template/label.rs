@@ -3,6 +3,7 @@
 use super::piece::{Piece, parse_word};
 use super::{Syntax, Values};
 use crate::Invalid;
+use crate::pattern::WILDCARD;
 
 /// Spaces join the values of several columns and inputs.
 #[derive(Clone, Debug)]
@@ -31,6 +32,16 @@ impl Label {
     /// Returns whether it has `{%}`, which only the host of a task knows.
     pub(crate) fn has_slot(&self) -> bool {
         self.0.iter().any(|piece| matches!(piece, Piece::Slot))
+    }
+
+    /// Makes each `*` outside of the replacement strings a [`WILDCARD`].
+    pub(crate) fn with_wildcards(mut self) -> Self {
+        for piece in &mut self.0 {
+            if let Piece::Text(text) = piece {
+                text.iter_mut().filter(|byte| **byte == b'*').for_each(|byte| *byte = WILDCARD);
+            }
+        }
+        self
     }
 
     /// Like [`Self::fill`], once for each input and for each column that `{}` stands for.

@@ -15,7 +15,7 @@ use super::{Assignment, Member, Remote, Submitter};
 use crate::host::{Executor, Placement};
 use crate::protocol::{Order, Plan, Ran, Setback, Verdict};
 use crate::recording::Recording;
-use crate::stored::{CommandJob, Input, Output};
+use crate::stored::{CommandJob, Input, Output, Text};
 
 /// How long a machine that has given a task back claims none, so that another can take that task.
 const YIELD_TIME: Duration = Duration::from_secs(1);
@@ -133,6 +133,7 @@ impl Dispatcher {
             input: task.input.clone(),
             transfers: Vec::new(),
             returns: Vec::new(),
+            patterns: Vec::new(),
             runs_alone,
         };
         let submitter = self.submitter.as_ref();
@@ -175,7 +176,8 @@ impl Dispatcher {
         let Ran { mut output, mut failure, is_whole } = ran;
         output.machine.clone_from(&self.machine);
         output.token = task.token.number();
-        match recording.store(&self.job, is_whole).await {
+        let name_bytes = output.matches.iter().map(Text::stored_size).sum();
+        match recording.store(&self.job, is_whole, name_bytes).await {
             Ok(streams) => [output.stdout, output.stderr] = streams,
             Err(error) => failure = Some(format!("cannot store the output: {error}")),
         }

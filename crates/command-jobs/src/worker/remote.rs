@@ -8,11 +8,13 @@ use scopeguard::ScopeGuard;
 
 use super::{Contact, Submitter, beside};
 use crate::host::{Feed, feed};
+use crate::link::Link;
+use crate::link::tree::{self, Durability};
 use crate::link::wire::{self, Sink, Source};
-use crate::link::{Link, tree};
 use crate::origin::{Attempt, Origin, Versions};
 use crate::protocol::{Event, Order, Plan, Ready, Request, Setback, VERSION, Verdict};
 use crate::recording::{Fault, Recording};
+use crate::stored::{RestPolicy, Text};
 
 pub(crate) struct Remote {
     pub(crate) contact: Contact,
@@ -91,9 +93,13 @@ impl Remote {
         let mut ran = beside(exchange, stop.map(|()| self.stop(number))).await?;
         ScopeGuard::into_inner(running);
         if let Some(versions) = transferred.filter(|_| ran.failure.is_none()) {
-            let attempt = Attempt { job: self.plan.id, index: order.index, token: order.token };
-            let stamp =
-                self.origin.returns.stamp(versions, attempt, &order.returns, &ran.output.new_paths);
+            let paths = order.returns_with(&ran.output.matches);
+            let stamp = self.origin.returns.stamp(
+                versions,
+                self.attempt(order),
+                &paths,
+                &ran.output.new_paths,
+            );
             match stamp.await {
                 Ok(stamp) => ran.output.transfers_stamp = Some(stamp),
                 Err(path) => {
@@ -103,6 +109,10 @@ impl Remote {
             }
         }
         Ok(ran)
+    }
+
+    const fn attempt(&self, order: &Order) -> Attempt {
+        Attempt { job: self.plan.id, index: order.index, token: order.token }
     }
 
     fn stop(self: &Arc<Self>, number: u64) {
@@ -137,6 +147,7 @@ impl Remote {
         from: &mut impl Source,
     ) -> Verdict {
         let mut staged = None;
+        let mut matches = Vec::new();
         let mut ran = loop {
             match wire::receive_with(from).await? {
                 (Event::Output(stream), bytes) => {
@@ -145,17 +156,43 @@ impl Remote {
                         Fault::OfMachine(reason) => Setback::OfSubmitter(reason),
                     })?
                 }
-                (Event::Files, _) => {
-                    staged = self.origin.returns.stage(self.plan.id, order, from).await?
+                (Event::Files(found), _) => {
+                    // A host must not choose where this machine writes.
+                    let is_asked = |it: &Text| {
+                        order.patterns.iter().any(|pattern| pattern.matches(it.as_path()))
+                    };
+                    if !found.iter().all(is_asked) {
+                        return Err(Setback::Lost);
+                    }
+                    let paths = order.returns_with(&found);
+                    staged = self.origin.returns.stage(self.attempt(order), paths, from).await?;
+                    matches = found;
                 }
+                (Event::Rest, _) => self.receive_rest(order, from).await?,
                 (Event::Ended(verdict), _) => break (*verdict)?,
                 (Event::Admitted, _) => return Err(Setback::Lost),
             }
         };
-        if ran.failure.is_none() && !order.returns.is_empty() {
+        ran.output.matches = matches;
+        if ran.failure.is_none() && order.has_returns() {
             ran.output.new_paths = staged.ok_or(Setback::Lost)?.keep();
         }
         Ok(ran)
+    }
+
+    async fn receive_rest(&self, order: &Order, from: &mut impl Source) -> Result<(), Setback> {
+        let RestPolicy::Return(folder) = &self.plan.parameters.rest else {
+            return Err(Setback::Lost);
+        };
+        let place = folder.as_path().join((order.index + 1).to_string());
+        match tree::receive(from, std::slice::from_ref(&place), Durability::Synced).await {
+            // The host keeps what it cannot send.
+            Ok(()) | Err(tree::Fault::Unreadable(_)) => Ok(()),
+            Err(tree::Fault::Link) => Err(Setback::Lost),
+            Err(tree::Fault::Unwritable(_, error)) => {
+                Err(Setback::OfSubmitter(format!("cannot write to {place:?}: {error}")))
+            }
+        }
     }
 }
 

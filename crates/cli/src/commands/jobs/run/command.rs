@@ -73,6 +73,7 @@ impl TaskArguments {
             common_stamp: description.files.as_ref().map(|it| it.common_stamp()),
             block_bytes,
             cleans_up: files.cleans_up(),
+            rest: files.rest_policy(),
             temporary_folder: files.tmpdir.as_ref().map(Text::of_path),
         }
     }

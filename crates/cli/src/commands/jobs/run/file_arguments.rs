@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use althing_command_jobs::stored::{Description, Files, Text};
+use althing_command_jobs::stored::{Description, Files, RestPolicy, Text};
 use clap::{ArgGroup, Args};
 
 use crate::output::{shell_quote, warn};
@@ -10,7 +10,7 @@ use crate::output::{shell_quote, warn};
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Files")]
 #[command(group = ArgGroup::new("travels").multiple(true).conflicts_with("detach").args(
-    ["transfer", "transferfile", "returns", "trc", "basefile"]
+    ["transfer", "transferfile", "returns", "trc", "basefile", "return_rest"]
 ))]
 pub(super) struct FileArguments {
     /// Short for --transfer --return PATH --cleanup
@@ -22,13 +22,19 @@ pub(super) struct FileArguments {
     /// Like --transfer, for this path; it can have replacement strings, and be repeated
     #[arg(long, aliases = ["tf", "transfer-file"], value_name = "PATH")]
     transferfile: Vec<PathBuf>,
-    /// Bring this path back from each task, as in {.}.out; the task fails without it
+    /// Bring this path back from each task, as in {.}.out or '{.}.*'; the task fails without it
     #[arg(long = "return", value_name = "PATH")]
     returns: Vec<PathBuf>,
+    /// Bring all else that a task makes to FOLDER/NUMBER, also if it fails
+    #[arg(long, value_name = "FOLDER")]
+    return_rest: Option<PathBuf>,
+    /// With --cleanup or --trc, also remove what a task has made and not returned
+    #[arg(long, conflicts_with = "return_rest")]
+    discard_rest: bool,
     /// Give this path to all tasks; it travels once to each machine
     #[arg(long, aliases = ["bf", "base-file"], value_name = "PATH")]
     basefile: Vec<PathBuf>,
-    /// Remove the folder of each task after it
+    /// Remove the folder of each task after it, except what the task has made and not returned
     #[arg(long)]
     cleanup: bool,
     /// Where each machine keeps the folders and the output of running tasks [default: its TMPDIR]
@@ -51,7 +57,7 @@ impl FileArguments {
                 .transfers
                 .push(Text::of_path(description.syntax.replace.as_deref().unwrap_or("{}")));
         }
-        if files == Files::default() {
+        if files == Files::default() && self.return_rest.is_none() {
             return;
         }
         if let Some(path) = files.left_behind(&description.command).filter(|_| !is_sent) {
@@ -61,17 +67,27 @@ impl FileArguments {
             ));
         }
         let has_star = |path: &Text| path.0.contains(&b'*') && !path.0.contains(&b'=');
-        if files.transfers.iter().chain(&files.returns).any(has_star) {
-            warn(
-                "a `*` in a path that travels is no wildcard; put those files in a folder, and \
-                 name that",
-            );
+        if files.transfers.iter().any(has_star) {
+            warn("a `*` is a wildcard only in --return; transfer a folder with those files");
         }
         description.files = Some(files);
     }
 
-    pub(super) fn returned(&self) -> impl Iterator<Item = &Path> {
+    fn returned(&self) -> impl Iterator<Item = &Path> {
         self.trc.iter().chain(&self.returns).map(PathBuf::as_path)
+    }
+
+    /// Returns the paths on this machine to which files of tasks come.
+    pub(super) fn destinations(&self) -> impl Iterator<Item = &Path> {
+        self.returned().chain(self.return_rest.as_deref())
+    }
+
+    pub(super) fn rest_policy(&self) -> RestPolicy {
+        match &self.return_rest {
+            Some(folder) => RestPolicy::Return(Text::of_path(folder)),
+            None if self.discard_rest => RestPolicy::Discard,
+            None => RestPolicy::Keep,
+        }
     }
 
     pub(super) const fn can_bring_program(&self) -> bool {

@@ -9,6 +9,7 @@ mod existing;
 mod file_arguments;
 mod follow;
 mod input_arguments;
+mod kept;
 mod pool_arguments;
 mod progress;
 mod reduce;
@@ -346,7 +347,7 @@ impl RunArguments {
         let log = self.output.joblog.as_deref().and_then(Path::to_str);
         let log = log.map(|it| Path::new(it.trim_start_matches('+'))).filter(|it| *it != "-");
         let results = self.output.results.iter().map(Path::new);
-        paths.require_apart(log.into_iter().chain(results).chain(self.files.returned()))?;
+        paths.require_apart(log.into_iter().chain(results).chain(self.files.destinations()))?;
         let mut streams =
             ["/dev/stdout", "/dev/stderr"].into_iter().flat_map(std::fs::canonicalize);
         if let Some(file) = streams.find(|it| paths.require_apart([&**it].into_iter()).is_err()) {

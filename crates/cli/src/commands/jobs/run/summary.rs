@@ -9,6 +9,7 @@ use althing_command_jobs::stored::FinishedCommand;
 use althing_process::GRACE;
 
 use super::Run;
+use super::kept::KeptFiles;
 use super::progress::{count_text, rate_text, time_text};
 use crate::commands::jobs::retried;
 use crate::commands::jobs::show::counts_text;
@@ -26,16 +27,24 @@ pub(super) struct Tally {
     /// The start of the latest task, as Unix time in seconds.
     latest: f64,
     has_failure: bool,
+    kept: KeptFiles,
 }
 
 impl Tally {
     pub(super) fn new() -> Self {
-        Self { began: Instant::now(), machines: BTreeSet::new(), latest: 0.0, has_failure: false }
+        Self {
+            began: Instant::now(),
+            machines: BTreeSet::new(),
+            latest: 0.0,
+            has_failure: false,
+            kept: KeptFiles::default(),
+        }
     }
 
     pub(super) fn add(&mut self, task: &FinishedCommand) {
         self.has_failure |= task.failure.is_some();
         let Some(output) = &task.output else { return };
+        self.kept.add(output);
         self.latest = self.latest.max(output.start);
         if self.machines.len() < MACHINES_MAX && !self.machines.contains(&output.machine) {
             self.machines.insert(output.machine.clone());
@@ -45,6 +54,7 @@ impl Tally {
 
 impl Run<'_> {
     pub(super) fn conclude(&self, status: &Status, tally: &Tally) -> Result<Outcome, Failure> {
+        tally.kept.warn();
         if tally.has_failure && status.has_succeeded() {
             return Err(retried(&status.name));
         }

@@ -23,6 +23,7 @@ pub(super) fn write(
         "exit_code": output.exit_code,
         "failure": task.failure,
         "input": task.input.iter().flatten().collect::<Vec<_>>(),
+        "kept": output.kept.map(|kept| kept.folder),
         "machine": output.machine,
         "reason": task.failure,
         "seconds": output.seconds,

@@ -1,0 +1,111 @@
+//! Sends the submitter the files of a task that has ended, and loses none of the others.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use althing_process::blocking;
+
+use super::made::{Inventory, Made, without_parents};
+use super::workspace::{Workspace, Workspaces};
+use crate::link::tree::{self, Fault};
+use crate::link::wire::{self, Sink};
+use crate::protocol::{Event, Order, Ran, Setback};
+use crate::scratch;
+use crate::stored::{Kept, RestPolicy, Text};
+
+pub(super) struct Delivery<'a> {
+    pub(super) all: &'a Arc<Workspaces>,
+    pub(super) workspace: &'a Workspace,
+    pub(super) order: &'a Order,
+    pub(super) policy: &'a RestPolicy,
+}
+
+impl Delivery<'_> {
+    /// `before` is what the workspace had when the command started.
+    pub(super) async fn deliver(
+        &self,
+        before: Inventory,
+        ran: &mut Ran,
+        to: &mut impl Sink,
+    ) -> Result<(), Setback> {
+        let workspace = self.workspace.clone();
+        let mut made = blocking(move || before.changes(&workspace)).await;
+
+        if ran.failure.is_none() && self.order.has_returns() {
+            match self.send_returns(&made, ran, to).await {
+                Ok(returned) => made.forget(&returned),
+                Err(Fault::Unreadable(why)) => ran.failure = Some(format!("cannot return {why}")),
+                Err(_) => return Err(Setback::Lost),
+            }
+        }
+
+        match self.policy {
+            _ if made.files.is_empty() => {}
+            RestPolicy::Discard => {}
+            RestPolicy::Keep => ran.output.kept = Some(self.keep(made).await?),
+            RestPolicy::Return(_) => ran.output.kept = self.send_rest(made, to).await?,
+        }
+        Ok(())
+    }
+
+    async fn send_returns(
+        &self,
+        made: &Made,
+        ran: &mut Ran,
+        to: &mut impl Sink,
+    ) -> Result<Vec<Text>, Fault> {
+        let matches = made.matches(&self.order.patterns).map_err(Fault::Unreadable)?;
+        let paths = self.order.returns_with(&matches);
+        wire::send(to, Event::Files(matches)).await?;
+
+        let folder = self.workspace.folder();
+        let skips = |link: &Path| {
+            let link = link.strip_prefix(&folder).unwrap_or(link);
+            ran.output.warning = Some(format!("a link to nothing does not return: {link:?}"));
+            true
+        };
+        tree::send_skipping(to, &folder, &paths, skips).await.map(|()| paths)
+    }
+
+    /// Returns where the files stay, if one cannot travel.
+    async fn send_rest(&self, made: Made, to: &mut impl Sink) -> Result<Option<Kept>, Setback> {
+        let parcel = self.workspace.root.with_added_extension("rest");
+        let _removing = scopeguard::guard(parcel.clone(), |parcel| scratch::remove(&parcel));
+        let target = parcel.clone();
+        let (linked, made) = blocking(move || (made.link_into(&target), made)).await;
+
+        if linked.is_ok() {
+            wire::send(to, Event::Rest).await?;
+            match tree::send(to, &parcel, &[Text::of_path(".")]).await {
+                Ok(()) => return Ok(None),
+                Err(Fault::Unreadable(_)) => {}
+                Err(_) => return Err(Setback::Lost),
+            }
+        }
+        self.keep(made).await.map(Some)
+    }
+
+    async fn keep(&self, made: Made) -> Result<Kept, Setback> {
+        let count = made.files.len();
+        let first = made.files[0].clone();
+        if !self.all.cleans_up() {
+            let folder = Text::of_path(self.workspace.folder());
+            return Ok(Kept { folder, count, example: first });
+        }
+
+        let all = self.all.clone();
+        let name = self.workspace.root.file_name().unwrap_or_default().to_owned();
+        let set_aside = move || {
+            let folder = all.lasting_folder()?.join(name);
+            made.link_into(&folder).map(|()| folder)
+        };
+        let folder = blocking(set_aside).await.map_err(|error| {
+            Setback::OfTask(format!(
+                "cannot keep {:?}, which has not returned: {error}",
+                first.as_path()
+            ))
+        })?;
+        let example = Text::of_path(without_parents(first.as_path()));
+        Ok(Kept { folder: Text::of_path(folder), count, example })
+    }
+}

@@ -1,0 +1,91 @@
+//! Finds the files that a task has made or changed in its folder. Its calls block.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io;
+use std::path::{Component, Path, PathBuf};
+use std::time::SystemTime;
+
+use walkdir::{DirEntry, WalkDir};
+
+use super::workspace::Workspace;
+use crate::origin::way_to;
+use crate::pattern::Pattern;
+use crate::stored::Text;
+
+/// The room that the matches of patterns may take in a result.
+const MATCHES_BYTES_MAX: usize = 64 << 10;
+
+/// The size and the time of each file of a workspace.
+pub(super) struct Inventory(BTreeMap<PathBuf, (u64, Option<SystemTime>)>);
+
+/// The paths start at the folder in which the command has run.
+pub(super) struct Made {
+    folder: PathBuf,
+    pub(super) files: Vec<Text>,
+}
+
+impl Inventory {
+    pub(super) fn of(workspace: &Workspace) -> Self {
+        // Python writes its cache beside each module that it imports.
+        let counts = |entry: &DirEntry| entry.file_name() != "__pycache__";
+        let entries = WalkDir::new(&workspace.root).into_iter().filter_entry(counts).flatten();
+        let files = entries.filter(|entry| entry.file_type().is_file()).filter_map(|file| {
+            let found = file.metadata().ok()?;
+            Some((file.into_path(), (found.len(), found.modified().ok())))
+        });
+        Self(files.collect())
+    }
+
+    /// Returns the files that have come or changed since this was taken.
+    pub(super) fn changes(&self, workspace: &Workspace) -> Made {
+        let folder = workspace.folder();
+        let now = Self::of(workspace).0.into_iter();
+        let changed = now.filter(|(path, stamp)| self.0.get(path) != Some(stamp));
+        Made { files: changed.map(|(path, _)| way_to(&path, &folder)).collect(), folder }
+    }
+}
+
+impl Made {
+    /// Returns the files and folders that match. Fails with the reason why they cannot return.
+    pub(super) fn matches(&self, patterns: &[Pattern]) -> Result<Vec<Text>, String> {
+        let mut all = BTreeSet::new();
+        for pattern in patterns {
+            let files = self.files.iter();
+            let mut found = files.filter_map(|file| pattern.find_in(file.as_path())).peekable();
+            found.peek().ok_or_else(|| format!("{pattern}: the task has made no such file"))?;
+            all.extend(found);
+        }
+
+        let all = Vec::from_iter(all.into_iter().map(Text::of_path));
+        if all.iter().map(Text::stored_size).sum::<usize>() > MATCHES_BYTES_MAX {
+            return Err(format!("{} matches: put them into a folder, and name that", all.len()));
+        }
+        Ok(all)
+    }
+
+    /// Leaves out these paths, and what lies below them.
+    pub(super) fn forget(&mut self, paths: &[Text]) {
+        let paths = BTreeSet::from_iter(paths.iter().map(Text::as_path));
+        self.files.retain(|file| !file.as_path().ancestors().any(|it| paths.contains(it)));
+    }
+
+    /// Gives each file a second name below `target`, which is on the same disk.
+    pub(super) fn link_into(&self, target: &Path) -> io::Result<()> {
+        for file in &self.files {
+            let source = self.folder.join(file.as_path());
+            let place = target.join(without_parents(file.as_path()));
+            place.parent().map_or(Ok(()), fs::create_dir_all)?;
+            // Some disks have no hard links.
+            fs::hard_link(&source, &place).or_else(|_| fs::copy(&source, &place).map(drop))?;
+        }
+        Ok(())
+    }
+}
+
+/// Spells `..` as `__`, so that the path stays below any folder.
+pub(super) fn without_parents(path: &Path) -> PathBuf {
+    let rename =
+        |part| if part == Component::ParentDir { Component::Normal("__".as_ref()) } else { part };
+    path.components().map(rename).collect()
+}
