@@ -30,6 +30,7 @@ mod runtime;
 mod server;
 mod settings;
 mod store;
+mod terminal;
 mod traces;
 mod transport;
 mod with_lock;

@@ -5,6 +5,8 @@
 #[doc(hidden)]
 pub mod calls;
 #[doc(hidden)]
+pub mod history;
+#[doc(hidden)]
 pub mod host;
 #[doc(hidden)]
 pub mod inputs;

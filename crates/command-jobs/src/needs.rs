@@ -40,6 +40,11 @@ pub fn find_own_program(name: &[u8]) -> Option<PathBuf> {
     find_program(name, Path::new(""), None)
 }
 
+/// Returns whether a shell on this machine can run `name`.
+pub fn is_command(name: &[u8]) -> bool {
+    is_builtin(name) || exported_function(name).is_some() || find_own_program(name).is_some()
+}
+
 pub fn is_builtin(name: &[u8]) -> bool {
     BUILTINS.split_ascii_whitespace().any(|it| it.as_bytes() == name)
 }

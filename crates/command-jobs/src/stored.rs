@@ -95,6 +95,8 @@ pub struct Parameters {
     /// Stands for the version of [`Files::common`].
     pub common_stamp: Option<u32>,
     pub block_bytes: Option<u64>,
+    /// The start of the latest run that found the job absent or finished, as Unix time in seconds.
+    pub began: Option<f64>,
 }
 
 /// What becomes of the files that a task has made in its folder, and has not returned.
@@ -181,6 +183,13 @@ impl Description {
             }
             _ => json!(self),
         }
+    }
+
+    /// Returns a checksum of what the line says, and of its `owner`.
+    pub fn checksum(&self, owner: &str) -> u32 {
+        let Self { command, folder, syntax, environment, files, reads_blocks, .. } = self;
+        let line = json!([owner, command, folder, syntax, environment, files, reads_blocks]);
+        crc32c::crc32c(line.to_string().as_bytes())
     }
 
     /// Returns whether tasks exchange data with the submitter, and so run only while it does.

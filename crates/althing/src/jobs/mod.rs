@@ -27,6 +27,7 @@ pub mod roster;
 mod status;
 mod submit;
 mod task;
+mod unfinished;
 mod worker;
 
 use std::fmt;
@@ -40,6 +41,8 @@ use tokio::io::AsyncRead;
 
 pub use attachment::{Attachment, Limits};
 pub use options::{Halt, HaltOn, Options, Threshold};
+#[doc(hidden)]
+pub use record::is_job_name;
 pub use record::is_job_queue;
 pub use status::{Phase, Status};
 #[doc(hidden)]

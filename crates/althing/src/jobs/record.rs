@@ -23,6 +23,11 @@ pub fn is_job_queue(queue: &str) -> bool {
     id.len() == 8 && u32::from_str_radix(id, 16).is_ok() && partition.parse::<u32>().is_ok()
 }
 
+/// Returns whether a job can have this name.
+pub fn is_job_name(name: &str) -> bool {
+    name.len() <= NAME_BYTES_MAX && GroupName::new(name, GroupName::DEFAULT).is_ok()
+}
+
 /// A job as it is stored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -216,9 +221,7 @@ impl Store {
     }
 
     fn key(&self) -> Result<String, Error> {
-        if self.name.len() > NAME_BYTES_MAX
-            || GroupName::new(&self.name, GroupName::DEFAULT).is_err()
-        {
+        if !is_job_name(&self.name) {
             return Err(Error::new(ErrorKind::Input, format!("invalid job name {:?}", self.name))
                 .with_hint("use 1 to 60 ASCII letters, digits, `-`, `_` and `.`"));
         }

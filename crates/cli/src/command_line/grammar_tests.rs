@@ -125,3 +125,23 @@ fn a_name_can_be_spelled_like_a_verb() {
         assert!(parse(line).is_err(), "{line}");
     }
 }
+
+#[test]
+fn a_run_needs_neither_a_name_nor_dashes() {
+    for (line, meaning) in [
+        ("run gzip -k {} ::: a", "run -- gzip -k {} ::: a"),
+        ("-o json run -j 2 --header : du -h {}", "-o json run -j 2 --header : -- du -h {}"),
+        ("run --ssh rsh -S run run -o x ::: a", "run --ssh rsh -S run -- run -o x ::: a"),
+        ("run ./tool", "run -- ./tool"),
+        ("run wc -l", "run -- wc -l"),
+        ("run ::: ls", "run -- ::: ls"),
+    ] {
+        assert_eq!(parse(line).expect(line), parse(meaning).expect(meaning));
+    }
+    for line in ["run make", "run gzip -k -a list", "run zip -- gzip"] {
+        assert!(parse(line).expect(line).contains("name: Some("), "{line}");
+    }
+    for line in ["run zip --tagg -- gzip", "run --tagg gzip {}", "run --detach -- a", "run du -h"] {
+        assert!(parse(line).is_err(), "{line}");
+    }
+}

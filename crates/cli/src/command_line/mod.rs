@@ -1,6 +1,7 @@
 //! Parses the command line, including names that begin with `-`.
 
 mod arguments;
+mod bare_command;
 #[cfg(test)]
 mod grammar_tests;
 mod help;
@@ -34,7 +35,10 @@ fn parse_words(words: &[OsString]) -> Result<Arguments, clap::Error> {
         Ok(matches) => {
             verbs::read(&matches).map_or(named, |verb| Ok(with_one_store(verb, &matches, words)))
         }
-        Err(error) => parse_names_after_dashes(words).ok_or(error),
+        Err(error) => match bare_command::with_dashes(words, &error) {
+            Some(words) => parse_words(&words),
+            None => parse_names_after_dashes(words).ok_or(error),
+        },
     }
 }
 

@@ -1,7 +1,6 @@
 //! The child command that runs under a lock and must not outlive it.
 
 use std::ffi::OsString;
-use std::fs::File;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
@@ -9,13 +8,13 @@ use althing::clock;
 use althing_process::signals::{exit_status_code, is_shutdown};
 use althing_process::{Mark, Root, StopCount, Tree, Watchdog};
 use rustix::process::{Pid, Signal, getpgrp, kill_process};
-use rustix::termios::tcgetpgrp;
 use tokio::process::Child;
 use tokio::time::timeout;
 
 use super::parent_death;
 use crate::failure::{Failure, Kind};
 use crate::output::{Format, warn};
+use crate::terminal;
 
 /// The time after which a wait for the command's children is reported.
 const QUIET_WAIT: Duration = Duration::from_millis(600);
@@ -45,7 +44,7 @@ impl ChildCommand {
         variables: &[(String, OsString)],
     ) -> Result<Self, Failure> {
         let [program, arguments @ ..] = command else { unreachable!("the command is not empty") };
-        let has_group = !(std::io::stdin().is_terminal() || is_foreground());
+        let has_group = !(std::io::stdin().is_terminal() || terminal::in_foreground().is_some());
         let mut builder = parent_death::command(program, arguments);
         builder.envs(variables.iter().map(|(name, value)| (name, value))).kill_on_drop(true);
         let mark = Mark::random();
@@ -101,7 +100,8 @@ impl ChildCommand {
             let _ = kill_process(self.id, signal);
             self.tree().signal(Signal::CONT, None);
         } else if signal != Signal::TERM || self.stops.add_signal() {
-            let is_ctrl_c = signal == Signal::INT && !self.has_group && is_foreground();
+            let is_ctrl_c =
+                signal == Signal::INT && !self.has_group && terminal::in_foreground().is_some();
             self.tree().signal(signal, is_ctrl_c.then(getpgrp));
         }
     }
@@ -130,9 +130,4 @@ impl ChildCommand {
         };
         Tree::new(root, self.mark)
     }
-}
-
-/// Returns whether this process is in the foreground process group of its controlling terminal.
-fn is_foreground() -> bool {
-    File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal).ok() == Some(getpgrp()))
 }

@@ -32,12 +32,8 @@ fn results_come_in_order_and_a_second_run_repeats_nothing() {
         (5, "Exitval", "8", "0")
     );
 
-    for refused in [run("other\n"), site.feed("run parts -- echo", input)] {
-        assert!(
-            code(&refused) == Some(2)
-                && String::from_utf8_lossy(&refused.stderr).contains("--replace")
-        );
-    }
+    let refused = site.feed("run parts -- echo", input);
+    assert!(code(&refused) == Some(2) && stderr(&refused).contains("--replace"));
     assert_eq!(
         site.feed("run parts --replace -0 --batch 2 -- echo -{}", "a\nb\0c\0d").stdout,
         b"-a\nb -c\n-d\n"

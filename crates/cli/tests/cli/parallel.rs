@@ -126,12 +126,17 @@ fn run_althing(line: &str) -> Output {
 fn everyday_uses_give_the_result_of_gnu_parallel() {
     let parallel = program("parallel");
     for line in SAME {
-        let ours = run_althing(line);
         let theirs = run(line, &format!("{} -k -r", parallel.display()), "");
         let text =
             |output: &Output| (code(output), String::from_utf8_lossy(&output.stdout).into_owned());
-        assert_eq!(text(&ours), text(&theirs), "{line}: {}", stderr(&ours));
-        assert!(!stderr(&ours).contains("GNU parallel"), "{line}: {}", stderr(&ours));
+        // Without `--`, a lone word is a name.
+        let is_ambiguous = line.contains("@@ echo <<<");
+        let unnamed = run(line, "\"$ALTHING\" run", if is_ambiguous { "--" } else { "" });
+
+        for ours in [run_althing(line), unnamed] {
+            assert_eq!(text(&ours), text(&theirs), "{line}: {}", stderr(&ours));
+            assert!(!stderr(&ours).contains("GNU parallel"), "{line}: {}", stderr(&ours));
+        }
     }
 }
 

@@ -49,7 +49,7 @@ pub(super) struct Reading {
 impl Sources {
     /// Splits `words` into the command and the lists after it. `files` are lists before those.
     pub fn split(words: &[Vec<u8>], files: &[PathBuf]) -> Result<(Vec<Vec<u8>>, Self), Invalid> {
-        let is_marker = |word: &Vec<u8>| matches!(&word[..], b":::" | b":::+" | b"::::" | b"::::+");
+        let is_marker = |word: &Vec<u8>| starts_list(word);
         let (command, rest) =
             words.split_at(words.iter().position(is_marker).unwrap_or(words.len()));
         let mut groups: Vec<_> = files.iter().map(|path| vec![List::File(path.clone())]).collect();
@@ -99,6 +99,11 @@ impl Sources {
         self.0.into_iter().flatten().map(path).collect()
     }
 
+    /// Returns whether a list is written in the line, where a shell can have expanded a pattern.
+    pub fn has_words(&self) -> bool {
+        self.0.iter().flatten().any(|list| matches!(list, List::Words(_)))
+    }
+
     pub fn reads_stdin(&self) -> bool {
         self.stdin_count() > 0
     }
@@ -142,6 +147,10 @@ impl Sources {
         let separator = reading.separator;
         Ok((names, Box::new(rows.filter(move |row| !is_blank(row, separator)))))
     }
+}
+
+pub fn starts_list(word: &[u8]) -> bool {
+    matches!(word, b":::" | b":::+" | b"::::" | b"::::+")
 }
 
 impl List {

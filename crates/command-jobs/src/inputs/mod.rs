@@ -3,6 +3,7 @@
 mod batches;
 mod columns;
 mod lists;
+mod preview;
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -22,8 +23,9 @@ use self::batches::Batching;
 use self::columns::Columns;
 pub use self::columns::Quotes;
 pub(crate) use self::lists::STDIN;
-pub use self::lists::Sources;
 use self::lists::{Reading, Rows};
+pub use self::lists::{Sources, starts_list};
+pub use self::preview::Preview;
 use crate::needs::exported_function;
 use crate::stored::{Input, Text, rows};
 use crate::template::{Row, Syntax, Template, Values, has_shell_syntax};
@@ -70,7 +72,7 @@ pub struct Opened {
 
 impl Opened {
     /// Leaves out the rows for which `is_unwanted` holds.
-    pub fn without(self, is_unwanted: impl Fn(&Row) -> bool + Send + 'static) -> Self {
+    pub fn without(self, mut is_unwanted: impl FnMut(&Row) -> bool + Send + 'static) -> Self {
         let rows =
             self.rows.filter(move |line| !line.as_ref().is_ok_and(|(_, row)| is_unwanted(row)));
         Self { rows: Box::new(rows), ..self }

@@ -141,7 +141,7 @@ impl Origin {
         self.blocks.iter().for_each(|blocks| blocks.window.set_unlimited(is_comparing));
     }
 
-    /// [Settles](Self::settle) each task as it finishes, until the job has stopped.
+    /// [Settles](Self::settle) each task that finishes in this run, until the job has stopped.
     #[compile_once]
     pub async fn settle_all(self: &Arc<Self>, job: &CommandJob, id: u32) -> Result<(), Error> {
         if !self.rules.has_returns() && !self.blocks.as_ref().is_some_and(|it| it.is_stream()) {
@@ -149,7 +149,10 @@ impl Origin {
         }
         let mut results = job.results();
         while let Some(task) = results.try_next().await? {
-            self.settle(id, &task).await?;
+            // The line can lack the input of an earlier task, whose files then do not matter.
+            if !self.returns.is_earlier(task.index) {
+                self.settle(id, &task).await?;
+            }
         }
         Ok(())
     }

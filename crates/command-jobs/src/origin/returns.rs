@@ -71,6 +71,10 @@ impl Returns {
         self.progress.lock().earlier.extend(paths.first().map(|_| index));
     }
 
+    pub(super) fn is_earlier(&self, index: u64) -> bool {
+        self.progress.lock().earlier.contains(&index)
+    }
+
     pub(super) fn others_return_into(&self, folder: &Path, index: u64) -> bool {
         let folder = folder.strip_prefix(".").unwrap_or(folder);
         let owners = self.owners.lock();

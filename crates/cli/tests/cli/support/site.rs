@@ -1,13 +1,14 @@
 //! Runs commands on an engine of their own.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use althing_testbed::clean_command;
+use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{althing, code, feed, wait_until};
+use super::{Background, althing, code, feed, stderr, wait_until};
 
 /// A folder with an SQLite engine, in which the commands run.
 #[derive(Debug)]
@@ -55,6 +56,32 @@ impl Site {
         let output = output.expect("bash starts");
         assert!(output.status.success(), "{script}: {output:?}");
         String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    /// Prepares a line of bash in which `althing` is this build, on the folder's engine.
+    pub fn shell(&self, line: &str) -> Command {
+        let programs = Path::new(env!("CARGO_BIN_EXE_althing")).with_file_name("");
+        let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
+        let engine = format!("sqlite:{}", self.path("engine.db").display());
+        let mut bash = clean_command("bash");
+        bash.args(["-c", line]).current_dir(self.path(""));
+        bash.envs([("PATH", path), ("ALTHING_ENGINE", engine), ("LC_ALL", "C".to_owned())]);
+        bash
+    }
+
+    /// Runs a [line](Self::shell), and returns its exit code, its output and its messages.
+    pub fn enter(&self, line: &str) -> (Option<i32>, String, String) {
+        let output = feed(&mut self.shell(line), b"");
+        (code(&output), String::from_utf8_lossy(&output.stdout).into_owned(), stderr(&output))
+    }
+
+    /// Starts a [line](Self::shell), and interrupts it when the file `waits` appears.
+    pub fn interrupt(&self, line: &str) {
+        let mut run = Background::of(self.shell(&format!("exec {line}")));
+        wait_until("a task waits", || self.path("waits").exists());
+        run.signal(Signal::INT);
+        assert_eq!(run.ended().0, Some(130));
+        self.bash("rm waits");
     }
 
     pub fn path(&self, name: &str) -> PathBuf {

@@ -5,7 +5,8 @@ use std::num::NonZero;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use althing::jobs::{Halt, HaltOn, Threshold};
+use althing::jobs::{Halt, HaltOn, Threshold, is_job_name};
+use althing_command_jobs::inputs::starts_list;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgAction, Args};
 
@@ -65,26 +66,29 @@ input, {#} the task's number and {%} the slot. Without any, the input is appende
 quoted word runs in bash, where an input is one word of data, whatever it contains. Without a
 command, each input is one.
 
-Anyone who can write to the engine can make its workers run commands. Results appear in the order
-of the inputs. Exits with 1 if a task failed. After Ctrl-C the job stays, and the same command
-continues it.
+Results appear in the order of the inputs. Exits with 1 if a task failed. After Ctrl-C or a crash,
+the same line continues. A job without a name is forgotten once it has succeeded. A named job keeps
+its results, and its line then runs only new inputs. Anyone who can write to the engine can make its
+workers run commands.
 
 Examples:
+  althing run gzip -k {} ::: *.log
+  find . -name '*.iso' | althing run -- md5sum
   althing run thumbs -- convert {} -resize 200 out/{/} ::: photos/*.png
-  althing run sums --tag -- 'sha256sum < {} | cut -c1-8' :::: images.txt
-  althing run align --csv --header : -- align {reads} -o {id}.bam < samples.csv
-  althing run zip -S h1,h2,h3,h4 --trc {}.gz -- gzip -k {} ::: in/*
-  althing run top --pipepart -a access.log --reduce 'sort | uniq -c' -- cut -f1"
+  althing run --csv --header : align {reads} -o {id}.bam < samples.csv
+  althing run -S h1,h2,h3,h4 --trc {}.gz gzip -k {} ::: in/*
+  althing run --pipepart -a access.log --reduce 'sort | uniq -c' cut -f1"
 )]
 #[command(mut_group("SelectionArguments", |group| group.requires("send")))]
 pub(crate) struct RunArguments {
-    /// Name of the job
-    pub(super) name: String,
+    /// Name of the job, if `--` follows. Without both, the first word starts the command
+    #[arg(value_parser = parse_name)]
+    pub(super) name: Option<String>,
     /// Print the commands, and run nothing
     #[arg(long, alias = "dryrun")]
     pub(super) dry_run: bool,
     /// Submit the inputs and exit; `althing work` runs them
-    #[arg(long, conflicts_with_all = ["joblog", "results"])]
+    #[arg(long, requires = "name", conflicts_with_all = ["joblog", "results"])]
     pub(super) detach: bool,
     /// Delete an existing job of this name with its results
     #[arg(long)]
@@ -95,6 +99,9 @@ pub(crate) struct RunArguments {
     /// Like --resume, and run its failed tasks again
     #[arg(long, conflicts_with = "replace")]
     pub(super) resume_failed: bool,
+    /// Also run the further files that have appeared while the job ran, and so may be its results
+    #[arg(long)]
+    pub(super) add_new: bool,
     /// Stop early: now or soon, then fail, success or done, as in `soon,fail=3` or `now,done=10%`
     #[arg(long, alias = "halt-on-error", value_name = "WHEN", value_parser = parse_halt)]
     pub(super) halt: Option<HaltOption>,
@@ -136,6 +143,13 @@ pub(crate) struct RunArguments {
     pub(super) files: FileArguments,
     #[command(flatten)]
     pub(super) output: OutputArguments,
+}
+
+impl RunArguments {
+    /// Returns whether a command precedes the lists. Otherwise each input is one.
+    pub(super) fn has_command(&self) -> bool {
+        self.command.first().is_some_and(|word| !starts_list(word.as_encoded_bytes()))
+    }
 }
 
 /// The options that say how each command is built and run.
@@ -229,8 +243,13 @@ pub(crate) fn advice_for(word: &str, similar_option: Option<String>) -> String {
         (Some((_, advice)), _) => (*advice).to_owned(),
         (None, Some(option)) => format!("did you mean `{option}`?"),
         _ if word.starts_with('-') => "`althing run --help` lists the options".to_owned(),
-        _ => "write `althing run NAME OPTIONS -- COMMAND ::: INPUTS`".to_owned(),
+        _ => "write `althing run [NAME] OPTIONS -- COMMAND ::: INPUTS`".to_owned(),
     }
+}
+
+fn parse_name(text: &str) -> Result<String, &'static str> {
+    let expected = "a job's name has 1 to 60 ASCII letters, digits, `-`, `_` and `.`";
+    is_job_name(text).then(|| text.to_owned()).ok_or(expected)
 }
 
 fn parse_delay(text: &str) -> Result<Duration, String> {

@@ -5,7 +5,9 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-use althing_command_jobs::needs::{self, exported_function, find_own_program, is_builtin};
+use althing_command_jobs::needs::{
+    self, exported_function, find_own_program, is_builtin, is_command,
+};
 use althing_command_jobs::resources::Resources;
 use althing_command_jobs::stored::{Description, Parameters, Text};
 use althing_command_jobs::template::{
@@ -58,6 +60,7 @@ impl TaskArguments {
         description: &Description,
         files: &FileArguments,
         block_bytes: Option<u64>,
+        began: f64,
     ) -> Parameters {
         let resources = self.resources();
         let mut variables = needs::variables(description);
@@ -72,6 +75,7 @@ impl TaskArguments {
             resources,
             common_stamp: description.files.as_ref().map(|it| it.common_stamp()),
             block_bytes,
+            began: Some(began),
             cleans_up: files.cleans_up(),
             rest: files.rest_policy(),
             temporary_folder: files.tmpdir.as_ref().map(Text::of_path),
@@ -136,9 +140,6 @@ pub(super) fn own_shell() -> &'static str {
 }
 
 fn check_words(words: &[Vec<u8>], syntax: &Syntax) -> Result<(), Failure> {
-    let is_command = |name: &[u8]| {
-        is_builtin(name) || exported_function(name).is_some() || find_own_program(name).is_some()
-    };
     let show = |index: usize| printable_truncated(&words[index], 80);
     let script = shell_quote(&String::from_utf8_lossy(&words.join(&b' ')));
     match find_doubt(words, syntax, is_command) {

@@ -2,32 +2,62 @@
 
 use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
+use std::time::SystemTime;
 
+use althing_command_jobs::history::{Demand, HeldBack, History};
 use althing_command_jobs::inputs::{Inputs, Opened, Reader, Sources};
 use althing_command_jobs::origin::{Blocks, Earlier, Origin};
 use althing_command_jobs::sent::Paths;
 use althing_command_jobs::stored::Description;
 use althing_command_jobs::template::Syntax;
 
+use super::identity::Identity;
 use super::pool_arguments::Machines;
-use super::{RunArguments, command};
+use super::{RunArguments, command, lone_word};
 use crate::commands::jobs::connection::Connection;
 use crate::failure::Failure;
 use crate::output::{Format, note, warn};
 
 pub(super) struct Draft {
+    pub(super) setting: Setting,
+    pub(super) data: Data,
+}
+
+/// What the line says beside its inputs.
+pub(super) struct Setting {
     pub(super) description: Description,
     pub(super) machines: Machines,
-    pub(super) origin: Arc<Origin>,
     /// Whether a person types the inputs.
     pub(super) is_typed: bool,
-    /// `None` if the tasks get blocks, and once the lists are being read.
-    lists: Option<(Reader, Opened)>,
+    /// The value of `Parameters::began`.
+    pub(super) began: f64,
+}
+
+/// What becomes the tasks.
+pub(super) enum Data {
+    Lists(Lists),
+    Blocks(Blocks),
+}
+
+pub(super) struct Lists {
+    reader: Reader,
+    pub(super) opened: Opened,
+    has_words: bool,
     sent: Option<Paths>,
+}
+
+/// The inputs of the line, and what the job has of them.
+pub(super) struct Line {
+    pub(super) inputs: Inputs,
+    /// Without it, the stored inputs must be the first of the line.
+    pub(super) history: Option<(History, Demand)>,
+    pub(super) held_back: HeldBack,
+    pub(super) origin: Arc<Origin>,
 }
 
 impl Draft {
     pub(super) async fn new(arguments: &RunArguments, format: Format) -> Result<Self, Failure> {
+        let began = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
         let words: Vec<_> =
             arguments.command.iter().map(|it| it.as_encoded_bytes().to_vec()).collect();
         let (command, sources) = Sources::split(&words, &arguments.inputs.arg_file)?;
@@ -36,63 +66,142 @@ impl Draft {
         if sources.reads_stdin() && arguments.pool.reads_stdin() {
             return Err(Failure::usage("standard input cannot have both the hosts and the inputs"));
         }
+
         let machines = Machines::find(arguments).await?;
+        lone_word::require_program(arguments, &command, &machines)?;
         let is_typed = sources.reads_stdin() && io::stdin().is_terminal();
         if is_typed {
-            let what = if command.is_empty() { "commands" } else { "inputs" };
-            note(
-                format,
-                &format!("waiting for {what} from the terminal, one a line; Ctrl-D ends them"),
-            );
+            announce_typing(arguments, &command, format)?;
         }
-        let mut lists = None;
-        let mut blocks = None;
-        let mut description;
-        if let Some(splitting) = arguments.blocks.splitting(&arguments.inputs, machines.slots)? {
-            description = describe_for_blocks(arguments, command)?;
-            blocks = Some(Blocks::open(sources.into_files()?, splitting)?);
-        } else {
-            let reader = arguments.inputs.reader()?;
-            let opened = reader.open(sources).await?;
-            description = arguments.tasks.describe(command, opened.syntax.clone())?;
-            command::warn_of_strings(&description, opened.has_several_values());
-            lists = Some((reader, opened));
-        }
-        arguments.files.describe(&mut description, sent.is_some());
-        let origin = Origin::new(&arguments.name, &description, blocks)?;
-        Ok(Self { description, machines, origin, is_typed, lists, sent })
+
+        let (mut description, data) =
+            match arguments.blocks.splitting(&arguments.inputs, machines.slots)? {
+                Some(splitting) => {
+                    let description = describe_for_blocks(arguments, command)?;
+                    (description, Data::Blocks(Blocks::open(sources.into_files()?, splitting)?))
+                }
+                None => open_lists(arguments, command, sources, sent).await?,
+            };
+        arguments.files.describe(&mut description, !arguments.send.is_empty());
+        Ok(Self { setting: Setting { description, machines, is_typed, began }, data })
     }
 
     /// Returns whether the input of a task is no single value.
     pub(super) fn is_batched(&self) -> bool {
-        self.lists.as_ref().is_none_or(|(reader, _)| reader.is_batched())
+        match &self.data {
+            Data::Lists(lists) => lists.reader.is_batched(),
+            Data::Blocks(_) => true,
+        }
     }
 
-    /// Returns what is done of the job that this run continues.
-    pub(super) async fn recall(
-        &self,
+    /// Returns the stored tasks that the line must have to continue a job.
+    pub(super) fn demand(&self, is_resuming: bool) -> Demand {
+        match is_resuming {
+            _ if self.is_batched() => Demand::All,
+            true => Demand::Nothing,
+            false => Demand::Unfinished,
+        }
+    }
+
+    /// Starts to read the inputs, for no job.
+    pub(super) async fn read_alone(self) -> Result<(Setting, Inputs), Failure> {
+        let (setting, origin, lists) = self.open_origin("")?;
+        let inputs = match lists {
+            Some(lists) => lists.read(&setting).await?,
+            None => origin.cut_blocks(None).expect("a job has lists or blocks"),
+        };
+        Ok((setting, inputs))
+    }
+
+    /// Starts to read the inputs, beside what the job has from earlier runs.
+    pub(super) async fn read_for(
+        self,
         connection: &Connection,
         arguments: &RunArguments,
-    ) -> Result<Earlier, Failure> {
-        let job = connection.althing.jobs(&arguments.name);
-        if arguments.replace || job.status().await?.as_ref().and_then(Description::of).is_none() {
-            return Ok(Earlier::default());
+        identity: &Identity,
+    ) -> Result<(Setting, Line), Failure> {
+        let demand = self.demand(arguments.resume || arguments.resume_failed);
+        let (mut setting, origin, lists) = self.open_origin(&identity.name)?;
+        let job = connection.althing.jobs(&identity.name);
+        let status = job.status().await?;
+        let status = status.filter(|it| !identity.replaces && Description::of(it).is_some());
+        let earlier = match status.is_some() && setting.description.needs_submitter() {
+            true => origin.recall(&job, identity.retries_failed).await?,
+            false => Earlier::default(),
+        };
+
+        let held_back = HeldBack::default();
+        let Some(mut lists) = lists else {
+            let inputs = origin.cut_blocks(Some(earlier)).expect("a job has lists or blocks");
+            return Ok((setting, Line { inputs, history: None, held_back, origin }));
+        };
+        let history = match &status {
+            Some(status) => History::read(&job, status).await?,
+            None => None,
+        };
+
+        lists.opened = lists.opened.without(origin.own_products(earlier));
+        if let Some(history) = &history {
+            setting.began = history.unfinished_since().unwrap_or(setting.began);
+            if !arguments.add_new {
+                let is_held_back = history.hold_back(lists.has_words, held_back.clone());
+                lists.opened = lists.opened.without(is_held_back);
+            }
         }
-        Ok(self.origin.recall(&job, arguments.resume_failed).await?)
+        let inputs = lists.read(&setting).await?;
+        let history = history.map(|history| (history, demand));
+        Ok((setting, Line { inputs, history, held_back, origin }))
     }
 
-    /// Starts to read the inputs. A job that needs its submitter runs only with `earlier`.
-    pub(super) async fn inputs(&mut self, earlier: Option<Earlier>) -> Result<Inputs, Failure> {
-        let Some((reader, opened)) = self.lists.take() else {
-            return Ok(self.origin.cut_blocks(earlier).expect("a job has lists or blocks"));
+    fn open_origin(self, job: &str) -> Result<(Setting, Arc<Origin>, Option<Lists>), Failure> {
+        let Self { setting, data } = self;
+        let (lists, blocks) = match data {
+            Data::Lists(lists) => (Some(lists), None),
+            Data::Blocks(blocks) => (None, Some(blocks)),
         };
-        let opened = opened.without(self.origin.own_products(earlier.unwrap_or_default()));
-        let inputs = reader.read(opened, &self.description.template(), self.machines.slots).await?;
-        let has_transfers =
-            self.description.files.as_ref().is_some_and(|it| !it.transfers.is_empty());
-        let sent = self.sent.take().filter(|_| !has_transfers);
+        let origin = Origin::new(job, &setting.description, blocks)?;
+        Ok((setting, origin, lists))
+    }
+}
+
+impl Lists {
+    async fn read(self, setting: &Setting) -> Result<Inputs, Failure> {
+        let Setting { description, machines, .. } = setting;
+        let inputs = self.reader.read(self.opened, &description.template(), machines.slots).await?;
+        let has_transfers = description.files.as_ref().is_some_and(|it| !it.transfers.is_empty());
+        let sent = self.sent.filter(|_| !has_transfers);
         Ok(sent.into_iter().fold(inputs, |inputs, paths| paths.check_inputs(inputs, warn)))
     }
+}
+
+fn announce_typing(
+    arguments: &RunArguments,
+    command: &[Vec<u8>],
+    format: Format,
+) -> Result<(), Failure> {
+    if command.is_empty() && arguments.name.is_none() {
+        return Err(Failure::usage("`althing run` has no command and no input")
+            .hint("write `althing run COMMAND ::: INPUTS`; --help has examples"));
+    }
+    let what = if command.is_empty() { "commands" } else { "inputs" };
+    note(format, &format!("waiting for {what} from the terminal, one a line; Ctrl-D ends them"));
+    Ok(())
+}
+
+async fn open_lists(
+    arguments: &RunArguments,
+    command: Vec<Vec<u8>>,
+    sources: Sources,
+    sent: Option<Paths>,
+) -> Result<(Description, Data), Failure> {
+    let has_words = sources.has_words();
+    let reader = arguments.inputs.reader()?;
+    let mut opened = reader.open(sources).await?;
+    lone_word::confirm_commands(arguments, &mut opened).await?;
+
+    let description = arguments.tasks.describe(command, opened.syntax.clone())?;
+    command::warn_of_strings(&description, opened.has_several_values());
+    Ok((description, Data::Lists(Lists { reader, opened, has_words, sent })))
 }
 
 fn describe_for_blocks(

@@ -5,23 +5,25 @@ use althing_command_jobs::origin::Origin;
 use althing_command_jobs::sent;
 use althing_command_jobs::stored::{CommandJob, Description, Parameters};
 
+use super::identity::Identity;
 use super::{REPLACE_HINT, RunArguments};
 use crate::commands::jobs::connection::Connection;
 use crate::commands::jobs::require;
 use crate::commands::jobs::show::{Folder, JobLog, counts_text};
 use crate::failure::Failure;
-use crate::output::{Format, note, note_store, warn};
+use crate::output::{Format, eprint_line, note, note_store, warn};
 
 /// Says what happens to an existing job, and returns it if this run continues it. The job keeps its
 /// shell.
 pub(super) async fn prepare(
     connection: &Connection,
     arguments: &RunArguments,
+    identity: &Identity,
     description: &mut Description,
     format: Format,
 ) -> Result<Option<Status>, Failure> {
     if let Some(name) = &arguments.after {
-        if *name == arguments.name {
+        if *name == identity.name {
             return Err(Failure::usage("a job cannot run after itself"));
         }
         let earlier = require(&connection.althing.jobs(name), name).await?;
@@ -33,12 +35,12 @@ pub(super) async fn prepare(
             .hint("start this job when that `althing run` has ended, as with &&"));
         }
     }
-    let job: CommandJob = connection.althing.jobs(&arguments.name);
+    let job: CommandJob = connection.althing.jobs(&identity.name);
     let Some(mut status) = job.status().await? else {
         let has_log = arguments.output.joblog.as_deref().is_some_and(JobLog::has_tasks);
         let has_results = arguments.output.results.as_deref().is_some_and(Folder::has_files);
         if (has_log || has_results) && (arguments.resume || arguments.resume_failed) {
-            return Err(Failure::usage(format!("there is no job `{}` to resume", arguments.name))
+            return Err(Failure::usage(format!("there is no job `{}` to resume", identity.name))
                 .cause(format!(
                     "Althing resumes from {}, and not from --joblog or --results",
                     connection.store
@@ -51,9 +53,9 @@ pub(super) async fn prepare(
     let found = Description::of(&status).unwrap_or_default();
     let forget = async |lost: &Description, kept: &Description| {
         let unused = lost.sent.iter().filter(|it| !kept.sent.contains(it));
-        sent::forget(&connection.althing, &arguments.name, unused).await
+        sent::forget(&connection.althing, &identity.name, unused).await
     };
-    if arguments.replace {
+    if identity.replaces {
         note(format, &format!("{exists}; deleting it with its results"));
         note_store(format, &connection.store.to_string());
         job.delete().await?;
@@ -78,15 +80,26 @@ pub(super) async fn prepare(
         forget(description, &found).await?;
         return Err(Failure::usage(exists).cause(cause).hint(REPLACE_HINT));
     }
-    note(
-        format,
-        &format!("{exists}; its inputs must be the same; only open tasks and further inputs run"),
-    );
-    if arguments.resume_failed && status.failed > 0 {
+    announce(&status, identity, &exists, format);
+    if identity.retries_failed && status.failed > 0 {
         job.retry().await?;
-        status = require(&job, &arguments.name).await?;
+        status = require(&job, &identity.name).await?;
     }
     Ok(Some(status))
+}
+
+fn announce(status: &Status, identity: &Identity, exists: &str, format: Format) {
+    if identity.is_named() {
+        return note(format, &format!("{exists}; only open tasks and new inputs run"));
+    }
+
+    let counts = counts_text(status);
+    let text = format!("this line continues its earlier run ({counts}); --replace runs all again");
+    // A crontab has --quiet, and one input that always fails would stop the others in silence.
+    match status.phase == Phase::Finished && status.done > 0 {
+        true => eprint_line(format!("warning: {text}")),
+        false => note(format, &text),
+    }
 }
 
 /// Fails if results were made from other files than those of now. A user who mends a script and

@@ -1,12 +1,14 @@
 //! Prints a job's results in order, and watches the job and its workers meanwhile.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use althing::jobs::{Status, roster};
-use althing_command_jobs::stored::FinishedCommand;
+use althing::jobs::{Results, Status, roster};
+use althing_command_jobs::history::Order;
+use althing_command_jobs::stored::{FinishedCommand, Input, Output};
 use althing_command_jobs::worker::Machine;
 use althing_process::signals::exit_code;
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -38,29 +40,37 @@ const EARLY_FAILURES_MAX: usize = 100;
 struct Follower<'a> {
     run: &'a Run<'a>,
     printer: Arc<Printer>,
-    /// The index after that of the last printed result.
-    next: Cell<u64>,
-    /// The failures that are printed ahead of their results.
+    /// The index of the result that is printed next.
+    next: Arc<AtomicU64>,
+    /// The first failures that are printed, also ahead of their results.
     announced: RefCell<BTreeSet<u64>>,
 }
 
 impl Run<'_> {
     /// Prints the results in order, with a progress line, until the job has stopped.
-    pub(super) async fn follow(&self, printer: Printer) -> Result<Outcome, Failure> {
+    pub(super) async fn follow(
+        &self,
+        printer: Printer,
+        order: Option<Order>,
+    ) -> Result<Outcome, Failure> {
         let meter = Meter::new(
-            &self.arguments.name,
+            &self.identity.label,
             self.arguments.output.bar && self.format != Format::Json,
         );
         let printer = Arc::new(Printer { bar: meter.bar.clone(), ..printer });
         let follower =
-            Follower { run: self, printer, next: Cell::new(0), announced: RefCell::default() };
+            Follower { run: self, printer, next: Arc::default(), announced: RefCell::default() };
         let mut tally = Tally::new();
         let id = self.own_job().await?.id;
+        let results = match order {
+            Some(order) => order.sort(self.job.results_in_order(), follower.next.clone()),
+            None => self.job.results_in_order(),
+        };
         let is_complete = tokio::select! {
-            is_complete = follower.gather(&mut tally, id) => is_complete,
+            is_complete = follower.gather(results, &mut tally, id) => is_complete,
             failure = follower.watch(meter, id) => Err(failure),
         };
-        let status = require_same(&self.job, &self.arguments.name, id).await?;
+        let status = require_same(&self.job, &self.identity.name, id).await?;
         if !is_complete? {
             return Ok(Outcome::Exit(exit_code(Signal::PIPE)));
         }
@@ -70,11 +80,16 @@ impl Run<'_> {
 
 impl Follower<'_> {
     /// Returns `false` if standard output is closed.
-    async fn gather(&self, tally: &mut Tally, id: u32) -> Result<bool, Failure> {
+    async fn gather(
+        &self,
+        results: Results<Input, Output>,
+        tally: &mut Tally,
+        id: u32,
+    ) -> Result<bool, Failure> {
         let origin = &self.run.submitter.origin;
         // Files and blocks do not wait for the results of earlier tasks.
         let is_complete = tokio::select! {
-            is_complete = self.print_results(tally, id) => is_complete?,
+            is_complete = self.print_results(results, tally, id) => is_complete?,
             Err(error) = origin.settle_all(&self.run.job, id) => return Err(error.into()),
         };
         if is_complete {
@@ -83,19 +98,23 @@ impl Follower<'_> {
         Ok(is_complete)
     }
 
-    async fn print_results(&self, tally: &mut Tally, id: u32) -> Result<bool, Failure> {
-        let Run { job, arguments, description, submitter, .. } = self.run;
+    async fn print_results(
+        &self,
+        mut results: Results<Input, Output>,
+        tally: &mut Tally,
+        id: u32,
+    ) -> Result<bool, Failure> {
+        let Run { arguments, description, submitter, .. } = self.run;
         let log =
             arguments.output.joblog.as_deref().map(|it| JobLog::open(it, description.template()));
         let mut log = log.transpose()?;
-        let mut results = job.results_in_order();
         loop {
             let task = match &submitter.live {
                 None => results.try_next().await,
                 Some(live) => match timeout(LINE_INTERVAL, results.try_next()).await {
                     Ok(task) => task,
                     Err(_) => {
-                        let lines = live.take_lines(self.next.get());
+                        let lines = live.take_lines(self.next.load(Ordering::Relaxed));
                         let print = move |to: &Printer| {
                             lines.iter().try_fold(true, |is_open, it| {
                                 Ok::<_, Failure>(is_open && to.print_lines(it)?)
@@ -119,7 +138,7 @@ impl Follower<'_> {
     }
 
     async fn print(&self, task: FinishedCommand) -> Result<bool, Failure> {
-        self.next.set(task.index + 1);
+        self.next.store(task.index + 1, Ordering::Relaxed);
         let token = task.output.as_ref().map_or(0, |it| it.token);
         let printed =
             self.run.submitter.live.as_ref().map_or([0; 2], |live| live.finish(task.index, token));
@@ -127,6 +146,9 @@ impl Follower<'_> {
             return Ok(true);
         }
         let is_announced = self.announced.borrow().contains(&task.index);
+        if task.failure.is_some() && self.announced.borrow().len() < EARLY_FAILURES_MAX {
+            self.announced.borrow_mut().insert(task.index);
+        }
         let mut loaded = Loaded::new(&self.run.job, task).await?;
         (loaded.printed, loaded.is_announced) = (printed, is_announced);
         self.with_printer(move |to| to.print(&loaded)).await
@@ -208,7 +230,9 @@ impl Follower<'_> {
         let mut failed = self.run.job.failed().take(EARLY_FAILURES_MAX);
         while let Some(task) = failed.try_next().await? {
             // The next result is printed in a moment, and its failure belongs after its output.
-            if task.index > self.next.get() && self.announced.borrow_mut().insert(task.index) {
+            if task.index > self.next.load(Ordering::Relaxed)
+                && self.announced.borrow_mut().insert(task.index)
+            {
                 self.with_printer(move |to| to.announce(&task)).await;
             }
         }

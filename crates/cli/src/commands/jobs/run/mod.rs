@@ -8,8 +8,10 @@ mod dry_run;
 mod existing;
 mod file_arguments;
 mod follow;
+mod identity;
 mod input_arguments;
 mod kept;
+mod lone_word;
 mod pool_arguments;
 mod progress;
 mod reduce;
@@ -23,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing::jobs::{Options, Status};
-use althing_command_jobs::inputs::Inputs;
+use althing_command_jobs::history::HeldBack;
 use althing_command_jobs::pool::{Pool, Sources};
 use althing_command_jobs::sent::Paths;
 use althing_command_jobs::stored::{CommandJob, Description, Input, Parameters, rows};
@@ -36,7 +38,8 @@ use tokio::sync::watch;
 
 use self::arguments::HaltOption;
 pub(crate) use self::arguments::{RunArguments, advice_for};
-use self::draft::Draft;
+use self::draft::{Draft, Line, Setting};
+use self::identity::Identity;
 use self::pool_arguments::Machines;
 use super::connection::Connection;
 use super::offer::Offer;
@@ -63,33 +66,29 @@ pub(crate) async fn run(
     let mut draft = Draft::new(arguments, format).await?;
     let printer = arguments.printer(&draft, format)?;
     if arguments.dry_run {
-        let inputs = draft.inputs(None).await?;
-        let template = draft.description.template();
-        return dry_run::dry_run(inputs, &template, draft.machines.slots, &printer).await;
+        let (Setting { description, machines, .. }, inputs) = draft.read_alone().await?;
+        return dry_run::dry_run(inputs, &description.template(), machines.slots, &printer).await;
     }
+
+    let connection = Connection::open(global).await?;
+    let identity = Identity::find(&connection, arguments, &mut draft).await?;
+    let (setting, line) = draft.read_for(&connection, arguments, &identity).await?;
     let gathered = printer.gathered.clone();
-    let origin = scopeguard::guard(draft.origin.clone(), |origin| origin.close());
-    let connection;
-    let inputs;
-    if draft.description.needs_submitter() {
-        connection = Connection::open(global).await?;
-        inputs = draft.inputs(Some(draft.recall(&connection, arguments).await?)).await?;
-    } else {
-        // A refused input then costs no connection.
-        inputs = draft.inputs(None).await?;
-        connection = Connection::open(global).await?;
-    }
     let outcome = Box::pin(async {
-        let run = Run::new(&connection, arguments, draft, format).await?;
-        run.run_until_signal(inputs, printer, Signals::listen()?).await
+        let _closing = scopeguard::guard(line.origin.clone(), |origin| origin.close());
+        let run = Run::new(&connection, arguments, &identity, (setting, &line), format).await?;
+        run.run_until_signal(line, printer, Signals::listen()?).await
     });
-    let outcome = outcome.await;
-    drop(origin);
+
+    let outcome = match (outcome.await, &arguments.output.reduce, gathered) {
+        (Ok(Outcome::Done), Some(script), Some(gathered)) => {
+            reduce::reduce(script, &gathered).await
+        }
+        (outcome, ..) => outcome,
+    };
+    identity.forget_after(&outcome, &connection).await;
     connection.close().await;
-    match (outcome?, &arguments.output.reduce, gathered) {
-        (Outcome::Done, Some(script), Some(gathered)) => reduce::reduce(script, &gathered).await,
-        (outcome, ..) => Ok(outcome),
-    }
+    outcome
 }
 
 /// How far `althing run` has come.
@@ -105,6 +104,8 @@ struct Run<'a> {
     offer: Offer,
     job: CommandJob,
     arguments: &'a RunArguments,
+    identity: &'a Identity,
+    held_back: HeldBack,
     description: Description,
     /// The description as the engine has it.
     stored: Value,
@@ -126,17 +127,22 @@ impl<'a> Run<'a> {
     async fn new(
         connection: &'a Connection,
         arguments: &'a RunArguments,
-        Draft { mut description, machines, origin, is_typed, .. }: Draft,
+        identity: &'a Identity,
+        (setting, line): (Setting, &Line),
         format: Format,
     ) -> Result<Self, Failure> {
-        let RunArguments { name, machine, send, output, .. } = arguments;
+        let Setting { mut description, machines, is_typed, began } = setting;
+        let RunArguments { machine, send, output, .. } = arguments;
+        let name = &identity.name;
+        let origin = line.origin.clone();
         let althing = &connection.althing;
         let Machines { mut sources, own, .. } = machines;
         // A run that starts its own workers needs no port for others.
         let has_guests = !sources.starts_workers();
         sources.guests =
             (has_guests && description.needs_submitter()).then(|| machine.address.get());
-        if has_guests && (connection.is_new || own.is_none() || io::stderr().is_terminal()) {
+        let may_wonder = identity.is_named() && (connection.is_new || io::stderr().is_terminal());
+        if has_guests && (may_wonder || own.is_none()) {
             connection.default_note().inspect(|text| note(format, text));
         }
         let send = (&send[..], &arguments.selection);
@@ -146,9 +152,10 @@ impl<'a> Run<'a> {
         if has_guests && connection.default_note().is_none() {
             offer.note_if_local(format);
         }
-        let before = existing::prepare(connection, arguments, &mut description, format).await?;
+        let before =
+            existing::prepare(connection, arguments, identity, &mut description, format).await?;
         let parameters =
-            arguments.tasks.parameters(&description, &arguments.files, origin.block_bytes());
+            arguments.tasks.parameters(&description, &arguments.files, origin.block_bytes(), began);
         if let Some(status) = &before {
             existing::require_same_files(arguments, status, &parameters, &origin)?;
         }
@@ -160,6 +167,8 @@ impl<'a> Run<'a> {
         Ok(Self {
             job: althing.jobs(name),
             arguments,
+            identity,
+            held_back: line.held_back.clone(),
             stored: before
                 .as_ref()
                 .map_or_else(|| description.to_json(&parameters), |it| it.description.clone()),
@@ -191,13 +200,13 @@ impl<'a> Run<'a> {
 
     async fn run_until_signal(
         &self,
-        inputs: Inputs,
+        line: Line,
         printer: Printer,
         mut signals: Signals,
     ) -> Result<Outcome, Failure> {
         let leading = async {
             let outcome = tokio::select! {
-                outcome = self.submit_and_follow(inputs, printer) => outcome,
+                outcome = self.submit_and_follow(line, printer) => outcome,
                 failure = self.offer.failed() => Err(failure),
                 error = self.submitter.origin.failed() => Err(error.into()),
                 signal = signals.received() => {
@@ -211,11 +220,15 @@ impl<'a> Run<'a> {
         tokio::try_join!(leading, self.work()).and_then(|(outcome, ())| outcome)
     }
 
-    async fn submit_and_follow(
-        &self,
-        inputs: Inputs,
-        printer: Printer,
-    ) -> Result<Outcome, Failure> {
+    async fn submit_and_follow(&self, line: Line, printer: Printer) -> Result<Outcome, Failure> {
+        let (inputs, order) = match line.history {
+            Some((history, demand)) => {
+                let (inputs, order) = history.arrange(line.inputs, demand).await?;
+                (inputs, Some(order))
+            }
+            None => (line.inputs, None),
+        };
+
         let options = self.options();
         let submit = async {
             let submitted = self.job.submit_with(&options, inputs.err_into()).await;
@@ -228,7 +241,7 @@ impl<'a> Run<'a> {
         if !self.arguments.detach {
             let follow = async {
                 self.leave(Stage::Comparing).await;
-                self.follow(printer).await
+                self.follow(printer, order).await
             };
             if self.description.reads_blocks {
                 // The rest of a stream waits for tasks, which no longer run once the results end.
@@ -240,8 +253,10 @@ impl<'a> Run<'a> {
             }
             return tokio::try_join!(submit, follow).map(|(_, outcome)| outcome);
         }
+        drop(order);
         let total = submit.await?.total;
-        let name = &self.arguments.name;
+        self.warn_of_held_back();
+        let name = &self.identity.name;
         let status = super::require(&self.job, name).await?;
         let work = self.connection.command("work");
         self.offer.hand_over(self.connection, &self.job, self.format).await?;
@@ -295,7 +310,7 @@ impl<'a> Run<'a> {
             let must_exist = self.is_submitted.get();
             match self.job.status().await? {
                 Some(status) if status.description == self.stored => return Ok(status),
-                _ if must_exist => return Err(super::replaced(&self.arguments.name)),
+                _ if must_exist => return Err(super::replaced(&self.identity.name)),
                 _ => tokio::time::sleep(Duration::from_millis(10)).await,
             }
         }
@@ -361,7 +376,7 @@ impl RunArguments {
 
     fn printer(&self, draft: &Draft, format: Format) -> Result<Printer, Failure> {
         let output = &self.output;
-        let description = &draft.description;
+        let description = &draft.setting.description;
         let syntax = description.label_syntax();
         if output.reduce.is_some() && format == Format::Json {
             return Err(Failure::usage("--reduce prints what its command does, and no JSON"));

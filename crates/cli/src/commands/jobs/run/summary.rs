@@ -15,7 +15,7 @@ use crate::commands::jobs::retried;
 use crate::commands::jobs::show::counts_text;
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
-use crate::output::{eprint_line, note};
+use crate::output::{eprint_line, note, printable_truncated};
 
 /// The number of machines that are counted.
 const MACHINES_MAX: usize = 10_000;
@@ -55,6 +55,7 @@ impl Tally {
 impl Run<'_> {
     pub(super) fn conclude(&self, status: &Status, tally: &Tally) -> Result<Outcome, Failure> {
         tally.kept.warn();
+        self.warn_of_held_back();
         if tally.has_failure && status.has_succeeded() {
             return Err(retried(&status.name));
         }
@@ -71,7 +72,7 @@ impl Run<'_> {
         let is_watched = self.arguments.output.bar || std::io::stderr().is_terminal();
         if !self.warn_if_nothing_ran(status, Some(tally)) && is_watched {
             note(self.format, &self.summary(status, tally));
-            if has_succeeded {
+            if has_succeeded && self.identity.is_named() {
                 let results = command("results");
                 let delete = command("delete");
                 note(
@@ -95,6 +96,9 @@ impl Run<'_> {
         };
         Err(match status.failed {
             0 => failure,
+            _ if !self.identity.is_named() => {
+                failure.hint(format!("{}, then the same line runs only those", command("failed")))
+            }
             _ => failure.hint(format!(
                 "{}, then this command with --resume-failed, or {}",
                 command("failed"),
@@ -132,9 +136,21 @@ impl Run<'_> {
         true
     }
 
+    /// It warns also under `--quiet`, because the line has these inputs and gives no result for them.
+    pub(super) fn warn_of_held_back(&self) {
+        let (count @ 1.., files) = self.held_back.so_far() else { return };
+        let inputs = count_text(count, "further input");
+        let files = Vec::from_iter(files.iter().map(|file| printable_truncated(file, 80)));
+        eprint_line(format!(
+            "warning: the run has left out {inputs} that appeared while the job ran, and may be \
+             its results, such as {}; --add-new runs such files too",
+            files.join(", ")
+        ));
+    }
+
     /// Tells the user who has interrupted the run that the job is not paused.
     pub(super) fn say_what_goes_on(&self) {
-        let cancel = self.connection.command(&format!("job cancel {}", self.arguments.name));
+        let cancel = self.connection.command(&format!("job cancel {}", self.identity.name));
         if self.machine.as_ref().is_some_and(|it| it.is_busy()) {
             let grace = GRACE.as_secs();
             note(
@@ -144,7 +160,8 @@ impl Run<'_> {
                 ),
             );
         }
-        if self.sources.starts_workers() || self.description.needs_submitter() {
+        let is_alone = !self.identity.is_named() && self.connection.is_file();
+        if is_alone || self.sources.starts_workers() || self.description.needs_submitter() {
             return note(self.format, "the job stays, and the same command continues it");
         }
         note(
@@ -160,8 +177,12 @@ impl Run<'_> {
         let seconds = tally.began.elapsed().as_secs_f64();
         let earlier = self.before.as_ref().map_or(0, |it| it.done + it.failed);
         let count = (status.done + status.failed).saturating_sub(earlier);
-        let mut text =
-            format!("{}: {} in {}", status.name, count_text(count, "task"), time_text(seconds));
+        let mut text = format!(
+            "{}: {} in {}",
+            self.identity.label,
+            count_text(count, "task"),
+            time_text(seconds)
+        );
         if count > 0 {
             let machines = count_text(tally.machines.len() as u64, "machine");
             text += &format!(" ({}) on {machines}", rate_text(count as f64 / seconds));

@@ -1,0 +1,99 @@
+//! `althing run` without a name.
+
+use crate::support::{Background, Site, feed, wait_until};
+
+#[test]
+fn a_job_that_has_succeeded_or_whose_reader_has_left_is_forgotten() {
+    let site = Site::new();
+    for line in ["althing run 'echo {} >>ran' ::: a", "echo b | althing run -- 'echo {} >>ran'"] {
+        for _ in 0..2 {
+            assert_eq!(site.enter(line), (Some(0), String::new(), String::new()));
+        }
+    }
+    assert_eq!(site.file("ran"), "a\na\nb\nb\n");
+    assert_eq!(site.enter("althing run seq ::: 999999 999999 | head -n 1").1, "1\n");
+    assert_eq!(site.enter("althing run ./absent ::: a").0, Some(1));
+    assert_eq!(site.prints("job list"), "");
+}
+
+#[test]
+fn the_same_line_runs_only_the_failed_tasks_unless_an_input_was_edited() {
+    let site = Site::new();
+    site.bash("echo 1 >a; touch b");
+    let line = "althing run --quiet 'echo {} >>ran; grep . {}' ::: a b";
+    assert_eq!(site.enter(line).0, Some(1));
+
+    let (code, output, said) = site.enter(line);
+    assert!(code == Some(1) && output == "1\n" && said.contains("continues its earlier"), "{said}");
+    assert_eq!(site.bash("sort ran | xargs"), "a b b\n");
+
+    site.bash("echo 2 | tee a b");
+    assert_eq!(site.enter(line), (Some(0), "2\n2\n".to_owned(), String::new()));
+    assert_eq!(site.prints("job list"), "");
+}
+
+#[test]
+fn other_inputs_are_another_job_and_leave_the_interrupted_one_alone() {
+    let site = Site::new();
+    let run =
+        "althing run -j1 '[ {} != b -o -e go ] || { touch waits; sleep 999; }; echo {} >>ran'";
+    site.interrupt(&format!("{run} ::: a b c"));
+    site.bash("touch go");
+
+    for inputs in ["x", "a c", "a b c"] {
+        assert_eq!(site.enter(&format!("{run} ::: {inputs}")).0, Some(0));
+    }
+    assert_eq!(site.bash("xargs <ran"), "a x a c b c\n");
+}
+
+#[test]
+fn two_runs_of_one_line_at_the_same_time_share_nothing() {
+    let site = Site::new();
+    let line = "althing run 'echo {} >>ran; until [ -e go ]; do sleep 0.1; done; echo {}' ::: a";
+    let runs = [1, 2].map(|count| {
+        let run = Background::of(site.shell(line));
+        wait_until("its task runs", || site.file("ran").lines().count() == count);
+        run
+    });
+
+    site.bash("touch go");
+    for mut run in runs {
+        assert_eq!((&*run.line(), run.ended().0), ("a", Some(0)));
+    }
+}
+
+#[test]
+fn a_failed_reduction_keeps_the_results() {
+    let site = Site::new();
+    let run = |script| {
+        site.enter(&format!("althing run --reduce {script} 'echo {{}} | tee -a ran' ::: a"))
+    };
+    assert_eq!(run("false").0, Some(1));
+    assert_eq!((&*run("cat").1, &*site.file("ran")), ("a\n", "a\n"));
+}
+
+#[test]
+fn a_name_without_its_dashes_is_no_program() {
+    let (code, _, said) = Site::new().enter("althing run lines wc -l ::: a");
+    assert!(code == Some(2) && said.contains("`althing run lines OPTIONS -- COMMAND`"), "{said}");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
+fn files_after_a_lone_program_are_executed_only_with_consent_or_a_warning() {
+    let site = Site::new();
+    site.bash("printf '#!/bin/sh\\necho >>ran' >tool; chmod +x tool");
+    let line = "echo ./tool | althing run cksum --replace";
+    let typed = |answer: &str| {
+        let output =
+            feed(&mut site.shell(&format!("script -qec '{line}' /dev/null")), answer.as_bytes());
+        assert!(String::from_utf8_lossy(&output.stdout).contains("[y/N]"), "{output:?}");
+        (output.status.code(), site.file("ran").len())
+    };
+    assert_eq!([typed("\n"), typed("y\n")], [(Some(2), 0), (Some(0), 1)]);
+
+    let (code, _, said) = site.enter(&format!("setsid -w sh -c '{line}'"));
+    assert!(code == Some(0) && said.contains("write `althing run -- cksum`"), "{said}");
+    let (code, _, said) = site.enter("echo 'echo a' | althing run cksum --replace --quiet");
+    assert_eq!((code, &*said), (Some(0), ""));
+}
