@@ -101,6 +101,18 @@ mod tests {
     }
 
     #[test]
+    fn the_help_of_run_starts_with_fifteen_options() {
+        let help = root_command().try_get_matches_from(["althing", "run", "--help"]);
+        let help = help.expect_err("clap returns the help as an error").to_string();
+        let first = help.split("\n\n").find(|section| section.contains(" --slots "));
+        let first = first.expect("a section has it");
+
+        let options = first.lines().filter(|line| line.trim_start().starts_with('-'));
+        assert_eq!(options.filter(|line| !line.contains("--help")).count(), 15, "{help}");
+        assert!(help.find(first) < help.find("--detach"), "{help}");
+    }
+
+    #[test]
     fn each_global_option_takes_one_line_of_a_subcommands_help() {
         let count = root_command().get_arguments().filter(|it| it.is_global_set()).count();
         let help = root_command().try_get_matches_from(["althing", "kv", "get", "--help"]);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use althing::jobs::{Halt, HaltOn, Threshold, is_job_name};
 use althing_command_jobs::inputs::starts_list;
 use clap::builder::NonEmptyStringValueParser;
-use clap::{ArgAction, Args};
+use clap::{Arg, ArgAction, Args};
 
 use super::block_arguments::BlockArguments;
 use super::file_arguments::FileArguments;
@@ -18,6 +18,25 @@ use crate::commands::jobs::machine::{MachineArguments, parse_memory};
 use crate::duration;
 use crate::monitoring::MetricsArguments;
 use crate::peer::SelectionArguments;
+
+/// The options that the help shows first, by their long names.
+const USUAL: [&str; 15] = [
+    "slots",
+    "dry-run",
+    "null",
+    "colsep",
+    "tag",
+    "line-buffer",
+    "attempts",
+    "time-limit",
+    "halt",
+    "resume-failed",
+    "replace",
+    "sshlogin",
+    "trc",
+    "pipe",
+    "reduce",
+];
 
 /// Options of GNU parallel, and what does their work.
 const ADVICE: [(&str, &str); 16] = [
@@ -80,6 +99,7 @@ Examples:
   althing run --pipepart -a access.log --reduce 'sort | uniq -c' cut -f1"
 )]
 #[command(mut_group("SelectionArguments", |group| group.requires("send")))]
+#[command(mut_args(place_in_help))]
 pub(crate) struct RunArguments {
     /// Name of the job, if `--` follows. Without both, the first word starts the command
     #[arg(value_parser = parse_name)]
@@ -244,6 +264,14 @@ pub(crate) fn advice_for(word: &str, similar_option: Option<String>) -> String {
         (None, Some(option)) => format!("did you mean `{option}`?"),
         _ if word.starts_with('-') => "`althing run --help` lists the options".to_owned(),
         _ => "write `althing run [NAME] OPTIONS -- COMMAND ::: INPUTS`".to_owned(),
+    }
+}
+
+fn place_in_help(argument: Arg) -> Arg {
+    match USUAL.iter().position(|usual| argument.get_long() == Some(usual)) {
+        Some(place) => argument.help_heading(None).display_order(place),
+        None if argument.is_positional() || argument.get_help_heading().is_some() => argument,
+        None => argument.help_heading("The job and its worker"),
     }
 }
 
