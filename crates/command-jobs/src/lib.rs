@@ -9,6 +9,8 @@ pub mod history;
 #[doc(hidden)]
 pub mod host;
 #[doc(hidden)]
+pub mod indices;
+#[doc(hidden)]
 pub mod inputs;
 mod link;
 #[doc(hidden)]

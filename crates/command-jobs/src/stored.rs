@@ -13,6 +13,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::{Value, json};
 
+use super::indices::Indices;
 use super::resources::Resources;
 use super::template::{Row, Strings, Syntax, Template};
 
@@ -97,6 +98,9 @@ pub struct Parameters {
     pub block_bytes: Option<u64>,
     /// The start of the latest run that found the job absent or finished, as Unix time in seconds.
     pub began: Option<f64>,
+    /// The tasks whose results are out of date. Their inputs count as new.
+    #[serde(skip_serializing_if = "Indices::is_empty")]
+    pub retired: Indices,
 }
 
 /// What becomes of the files that a task has made in its folder, and has not returned.
@@ -150,6 +154,9 @@ pub struct Output {
     /// Stands for the version of the files that the task got.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transfers_stamp: Option<u32>,
+    /// Stands for the version of the files that its input names, after the command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inputs_stamp: Option<u32>,
 }
 
 /// What a command has written to one stream. An older reader fails on an attachment, and so never
@@ -195,6 +202,21 @@ impl Description {
     /// Returns whether tasks exchange data with the submitter, and so run only while it does.
     pub const fn needs_submitter(&self) -> bool {
         self.files.is_some() || self.reads_blocks
+    }
+
+    /// Returns whether the commands run beside the files that their inputs name.
+    pub(crate) const fn runs_in_place(&self) -> bool {
+        !self.needs_submitter() && self.sent.is_empty()
+    }
+
+    /// Returns whether a task may do something else under another number.
+    pub fn uses_numbers(&self) -> bool {
+        let paths = self.files.iter().flat_map(|it| it.transfers.iter().chain(&it.returns));
+        let mut texts = self.command.iter().chain(self.environment.values()).chain(paths);
+        let marks = ["{#}", "PARALLEL_SEQ", "ALTHING_SEQ"];
+        texts.any(|text| {
+            marks.iter().any(|it| memchr::memmem::find(&text.0, it.as_bytes()).is_some())
+        })
     }
 
     /// Returns the syntax for text that only the submitter fills in.

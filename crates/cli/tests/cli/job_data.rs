@@ -25,7 +25,8 @@ fn a_task_gets_only_its_files_and_returns_only_what_was_named() {
     assert_eq!(found, "./d/sub/a ./other ./out/d/link ./out/d/sub/a ./out/old\n");
     site.prints("run back --trc {} -- touch {}/new ::: d");
     site.bash("test -L d/link; rm d/new; rm -r out");
-    assert_fails(&site, "run j --trc out", script, &absolute.to_string_lossy(), "are gone");
+    site.run_script("run j --trc out --discard-rest", script, &absolute.to_string_lossy());
+    assert_eq!(site.file("out/d/link"), "1\n");
 }
 
 #[test]
@@ -204,11 +205,9 @@ fn a_result_from_a_file_that_has_changed_stays_only_on_request() {
     let run = |line: &str| site.run_script(line, "cat {}/in | tee {}/out", "a\nb");
     assert_eq!([run(line), run(line)].each_ref().map(code), [Some(0); 2]);
     site.bash("echo 22 >b/in");
-    for (line, expected) in [(line, 2), (&format!("{line} --resume"), 0)] {
-        let output = run(line);
-        assert_eq!(code(&output), Some(expected));
-        assert!(stderr(&output).contains("1 results of `j` are from an older"), "{output:?}");
-    }
+    let kept = run(&format!("{line} --resume"));
+    assert!(stderr(&kept).contains("1 results of `j` are from an older"), "{kept:?}");
+    assert_eq!([kept.stdout, run(line).stdout], [&b"1\n1\n"[..], b"1\n22\n"]);
     for _ in 0..2 {
         site.prints("run into -j1 --transferfile c --trc c/{} -- touch c/{} ::: x y");
     }
@@ -227,7 +226,8 @@ fn a_change_to_a_file_that_went_and_returned_is_noticed() {
         assert_eq!([run(), run()], [Some(0); 2], "{flags} {input}");
         assert_eq!(site.file("a/in"), "1\n2\n");
         site.bash("echo 3 >a/in");
-        assert_eq!(run(), Some(2), "{flags} {input}");
+        assert_eq!([run(), run()], [Some(0); 2], "{flags} {input}");
+        assert_eq!(site.file("a/in"), "3\n2\n", "{flags} {input}");
     }
 }
 

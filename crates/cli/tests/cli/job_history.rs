@@ -108,6 +108,63 @@ fn a_removed_input_needs_its_returned_file_no_longer() {
 }
 
 #[test]
+fn the_same_line_runs_what_is_new_changed_or_missing() {
+    let site = Site::new();
+    site.bash("mkdir in; for n in 1 2 3 4 5; do echo $n >in/$n; done");
+    let ran = site.path("ran").display().to_string();
+    let line =
+        format!("althing run j --trc {{}}.gz -- 'echo {{}} >>{ran}; cat {{}}; gzip {{}}' ::: in/*");
+    for (change, printed, run) in [
+        (":", "1 2 3 4 5", "in/1 in/2 in/3 in/4 in/5"),
+        ("echo 0 >in/0; echo 22 >in/2; rm in/4.gz", "0 1 22 3 4 5", "in/0 in/2 in/4"),
+        (":", "0 1 22 3 4 5", ""),
+        ("echo 222 >in/2", "0 1 222 3 4 5", "in/2"),
+    ] {
+        let (code, output, said) = site.enter(&format!("{change}; : >ran; {line}"));
+        assert_eq!((code, output.replace('\n', " ").trim()), (Some(0), printed), "{said}");
+        assert_eq!(site.bash("sort ran | xargs").trim(), run);
+        assert_eq!(site.bash("zcat in/*.gz | xargs").trim(), printed);
+    }
+    assert_eq!(site.prints("job results j"), "1\n3\n5\n0\n4\n222\n");
+}
+
+#[test]
+fn an_edit_of_an_input_runs_its_task_again_unless_the_job_has_made_it() {
+    let site = Site::new();
+    site.bash("echo 1 | tee a b old; echo 9 >old; touch -d 2020-01-01 old");
+    let line = "althing run j -j1 -- 'echo x >>{1}; echo {1} >>{2}' ::: a b ::: log";
+    for (change, log) in
+        [(":", "a b"), (":", "a b"), ("chmod 600 b", "a b"), ("cp -p old a", "a b a")]
+    {
+        assert_eq!(site.enter(&format!("{change}; {line}")).0, Some(0));
+        assert_eq!(site.bash("xargs <log").trim(), log, "{change}");
+    }
+}
+
+#[test]
+fn an_edit_during_a_pause_counts() {
+    let site = Site::new();
+    site.bash("echo 1 | tee a b");
+    let line =
+        "althing run -j1 '[ {} = a -o -e go ] || { touch waits; sleep 999; }; cat {}' ::: a b";
+    site.interrupt(line);
+    assert_eq!(site.enter(&format!("touch go; echo 22 >a; {line}")).1, "22\n1\n");
+}
+
+#[test]
+fn a_task_that_depends_on_its_number_does_not_run_under_another() {
+    let site = Site::new();
+    let line = "althing run j -- cp {} copy-{#} ::: a";
+    assert_eq!(site.enter(&format!("touch a; {line}")).0, Some(0));
+    let (code, _, said) = site.enter(&format!("echo 1 >a; {line}"));
+    assert!(code == Some(2) && said.contains("older version of files such as \"a\""), "{said}");
+
+    let line = "althing run k --trc out-{#} -- cp {} out-{#} ::: a";
+    let (code, _, said) = site.enter(&format!("{line}; rm out-1; {line}"));
+    assert!(code == Some(1) && said.contains("are gone"), "{said}");
+}
+
+#[test]
 fn a_task_that_a_worker_holds_is_known() {
     let site = Site::new();
     let script =

@@ -17,7 +17,7 @@ fn a_job_that_has_succeeded_or_whose_reader_has_left_is_forgotten() {
 }
 
 #[test]
-fn the_same_line_runs_only_the_failed_tasks_unless_an_input_was_edited() {
+fn the_same_line_runs_only_the_failed_tasks_and_those_of_edited_files() {
     let site = Site::new();
     site.bash("echo 1 >a; touch b");
     let line = "althing run --quiet 'echo {} >>ran; grep . {}' ::: a b";
@@ -28,7 +28,8 @@ fn the_same_line_runs_only_the_failed_tasks_unless_an_input_was_edited() {
     assert_eq!(site.bash("sort ran | xargs"), "a b b\n");
 
     site.bash("echo 2 | tee a b");
-    assert_eq!(site.enter(line), (Some(0), "2\n2\n".to_owned(), String::new()));
+    let (code, output, _) = site.enter(line);
+    assert_eq!((code, &*output), (Some(0), "2\n2\n"));
     assert_eq!(site.prints("job list"), "");
 }
 

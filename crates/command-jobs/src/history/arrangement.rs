@@ -7,7 +7,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use super::{History, Order, Task, encode};
+use super::{History, Order, State, Task, encode};
 use crate::Invalid;
 use crate::inputs::Inputs;
 use crate::stored::{Input, input_text};
@@ -29,11 +29,11 @@ pub enum Demand {
 }
 
 impl Demand {
-    pub(super) const fn includes(self, task: &Task) -> bool {
+    pub(super) fn includes(self, task: &Task) -> bool {
         match self {
             Self::Nothing => false,
-            Self::Unfinished => !task.is_done,
-            Self::All => true,
+            Self::Unfinished => task.state == State::Unfinished,
+            Self::All => task.state != State::Retired,
         }
     }
 }
@@ -74,7 +74,7 @@ struct Matcher {
     tasks: Vec<Task>,
     has_finished: bool,
     demand: Demand,
-    /// The indices of the tasks, sorted by their inputs.
+    /// The indices of the tasks that count, sorted by their inputs.
     sorted: Vec<usize>,
     /// How often the line has had an input, at its first position in `sorted`.
     repeats: Vec<usize>,
@@ -86,7 +86,8 @@ struct Matcher {
 
 impl Matcher {
     fn new(History { name, tasks, has_finished, .. }: History, demand: Demand) -> Self {
-        let mut sorted = Vec::from_iter(0..tasks.len());
+        let mut sorted =
+            Vec::from_iter((0..tasks.len()).filter(|at| tasks[*at].state != State::Retired));
         sorted.sort_by_key(|index| &tasks[*index].input);
         Self {
             name,
@@ -193,7 +194,8 @@ impl Lister {
     fn list_absent(&mut self, end: u64) {
         for index in 0..end as usize {
             let Matcher { tasks, is_in_line, has_finished, .. } = &self.matcher;
-            let is_over = *has_finished && tasks[index].is_done;
+            let state = tasks[index].state;
+            let is_over = state == State::Retired || *has_finished && state == State::Done;
             if !is_in_line[index] && !is_over {
                 self.list(index as u64);
             }

@@ -1,16 +1,17 @@
 //! What a job has from earlier runs, so that the next run knows each task by its input.
 //!
-//! The job only grows: a new input gets the next index, wherever it stands in the line.
+//! The job only grows: a new input gets the next index, wherever it stands in the line. So
+//! does an input whose result is out of date, and the job records its earlier task as retired.
 
+mod activity;
 mod arrangement;
+mod edits;
 mod order;
 mod products;
 
-use std::collections::{BTreeMap, HashSet};
-use std::fs::Metadata;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt as _;
 
 use althing::Error;
 use althing::jobs::{Phase, Status};
@@ -18,10 +19,12 @@ use althing_macros::compile_once;
 use futures_util::TryStreamExt as _;
 
 pub use self::arrangement::Demand;
+pub(crate) use self::edits::stamp_of;
 pub use self::order::Order;
 pub use self::products::HeldBack;
+use crate::indices::Indices;
 use crate::inputs::Preview;
-use crate::stored::{CommandJob, Input, Parameters};
+use crate::stored::{CommandJob, Input, Output, Parameters, Text};
 
 /// The size of the inputs that are read into memory, with what each task needs beside its own.
 const BYTES_MAX: usize = 512 << 20;
@@ -29,13 +32,14 @@ const TASK_BYTES: usize = 100;
 /// A reading can miss a task that a worker hands back.
 const READINGS_MAX: usize = 3;
 
+/// How often each value of an input occurs in the tasks that are not retired, by its hash.
+type Uses = HashMap<u64, u64>;
+
 pub struct History {
     name: String,
     /// By their indices.
     tasks: Vec<Task>,
-    /// The hashes of the values in all inputs, and the number of those values.
-    values: HashSet<u64>,
-    value_count: u64,
+    values: Uses,
     /// See [`Parameters::began`].
     began: Option<f64>,
     has_finished: bool,
@@ -44,18 +48,34 @@ pub struct History {
 struct Task {
     /// As JSON, which takes one allocation.
     input: Box<[u8]>,
-    is_done: bool,
+    state: State,
     /// When its command has run, as Unix time in seconds.
     time: Option<Range<f64>>,
+    /// See [`Output::inputs_stamp`].
+    stamp: Option<u32>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// It waits, runs or has failed.
+    Unfinished,
+    Done,
+    Retired,
+}
+
+/// A task that is done, and a file that is no longer as it was then.
+pub struct Stale {
+    pub index: u64,
+    pub path: Text,
 }
 
 /// The tasks that have been found so far.
 #[derive(Default)]
 struct Found {
     tasks: BTreeMap<u64, Task>,
-    values: HashSet<u64>,
-    value_count: u64,
+    values: Uses,
     bytes: usize,
+    retired: Indices,
 }
 
 impl History {
@@ -66,7 +86,8 @@ impl History {
         let counted = status.done + status.failed + status.running + status.open;
         let count = status.total.unwrap_or(counted + status.cancelled);
 
-        let mut found = Found::default();
+        let Parameters { began, retired, .. } = Parameters::of(status);
+        let mut found = Found { retired, ..Found::default() };
         for _ in 0..if has_finished { 1 } else { READINGS_MAX } {
             found.read(job).await?;
             if found.has_first(count) {
@@ -74,8 +95,7 @@ impl History {
                     name: status.name.clone(),
                     tasks: found.tasks.into_values().collect(),
                     values: found.values,
-                    value_count: found.value_count,
-                    began: Parameters::of(status).began,
+                    began,
                     has_finished,
                 }));
             }
@@ -99,17 +119,10 @@ impl History {
         self.tasks.iter().any(is_in_line) && (!line.is_whole || demanded.all(is_in_line))
     }
 
-    /// Returns whether the job has finished, and an input names a file that was edited after its
-    /// task had succeeded. It blocks.
-    pub fn is_outdated(&self) -> bool {
-        let is_edited = |task: &Task| {
-            let Some(time) = task.time.as_ref().filter(|_| task.is_done) else { return false };
-            let input = task.decode();
-            let found = input.iter().flatten().filter_map(|value| value.as_path().metadata().ok());
-            let mut files = found.filter(Metadata::is_file);
-            files.any(|file| file.mtime() as f64 + file.mtime_nsec() as f64 / 1e9 > time.end)
-        };
-        self.has_finished && self.tasks.iter().any(is_edited)
+    /// Makes the inputs of these tasks new.
+    pub fn retire(&mut self, indices: &Indices) {
+        let tasks = (0..).zip(&mut self.tasks).filter(|(index, _)| indices.contains(*index));
+        tasks.for_each(|(_, task)| task.state = State::Retired);
     }
 
     fn times(&self) -> impl Iterator<Item = &Range<f64>> {
@@ -126,28 +139,37 @@ impl Task {
 impl Found {
     async fn read(&mut self, job: &CommandJob) -> Result<(), Error> {
         // The results come last, because tasks move there.
-        job.for_each_unfinished(|index, input| self.add(index, &input, false, None)).await?;
+        job.for_each_unfinished(|index, input| self.add(index, &input, State::Unfinished, None))
+            .await?;
 
         let mut results = job.results_so_far();
         while let Some(task) = results.try_next().await? {
-            let time = task.output.map(|it| it.start..it.start + it.seconds);
-            // A task can fail before its command starts.
-            let time = time.filter(|it| it.start > 0.0);
-            self.add(task.index, &task.input, task.failure.is_none(), time);
+            let state = match task.failure {
+                Some(_) => State::Unfinished,
+                None if self.retired.contains(task.index) => State::Retired,
+                None => State::Done,
+            };
+            self.add(task.index, &task.input, state, task.output.as_ref());
         }
         Ok(())
     }
 
-    fn add(&mut self, index: u64, input: &Input, is_done: bool, time: Option<Range<f64>>) {
+    fn add(&mut self, index: u64, input: &Input, state: State, output: Option<&Output>) {
         if self.bytes > BYTES_MAX {
             return;
         }
-        let task = Task { input: encode(input).into(), is_done, time };
+        // A task can fail before its command starts.
+        let time = output.filter(|it| it.start > 0.0).map(|it| it.start..it.start + it.seconds);
+        let stamp = output.and_then(|it| it.inputs_stamp);
+        let task = Task { input: encode(input).into(), state, time, stamp };
+
         let bytes = task.input.len() + TASK_BYTES;
         if self.tasks.insert(index, task).is_none() {
             self.bytes += bytes;
-            self.values.extend(input.iter().flatten().map(|value| hash(&value.0)));
-            self.value_count += input.iter().flatten().count() as u64;
+            for value in input.iter().flatten() {
+                *self.values.entry(hash(&value.0)).or_default() +=
+                    u64::from(state != State::Retired);
+            }
         }
     }
 

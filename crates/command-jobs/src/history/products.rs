@@ -4,19 +4,16 @@
 //! records which files a command writes, so the user decides on each that appeared while it ran.
 
 use std::ffi::OsStr;
-use std::ops::Range;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::activity::{Activity, change_time};
 use super::{History, hash};
 use crate::template::Row;
 
-/// How far the clock of a file system lags, in seconds.
-const CLOCK_TICK: f64 = 0.01;
 const EXAMPLES_MAX: usize = 3;
 
 /// The number of inputs that are held back, and the first of their files.
@@ -48,10 +45,10 @@ impl History {
         let values = self.values.clone();
         let activity = self.activity();
         // It is `None` once a further row has come too early.
-        let mut awaited = Some(self.value_count).filter(|_| !are_words);
+        let mut awaited = Some(values.values().sum::<u64>()).filter(|_| !are_words);
 
         move |row| {
-            let mut further = row.iter().filter(|it| !values.contains(&hash(it))).peekable();
+            let mut further = row.iter().filter(|it| !values.contains_key(&hash(it))).peekable();
             match (awaited, further.peek()) {
                 (Some(0), _) => return false,
                 (_, None) => awaited = awaited.map(|it| it.saturating_sub(row.len() as u64)),
@@ -60,33 +57,9 @@ impl History {
             further.find(|it| has_appeared(it, &activity)).inspect(|it| held.add(it)).is_some()
         }
     }
-
-    /// Returns the times at which commands may have run. They are sorted, and do not overlap.
-    fn activity(&self) -> Vec<Range<f64>> {
-        let widen = |time: &Range<f64>| {
-            let began = self.began.filter(|began| *began <= time.start).unwrap_or(0.0);
-            (time.start - CLOCK_TICK).max(began)..time.end
-        };
-        let mut times = Vec::from_iter(self.times().map(widen));
-        // An interrupted command has left no time.
-        times.extend(self.unfinished_since().map(|since| since..f64::MAX));
-
-        times.sort_by(|left, right| left.start.total_cmp(&right.start));
-        times.dedup_by(|next, kept| {
-            let overlaps = next.start <= kept.end;
-            if overlaps {
-                kept.end = kept.end.max(next.end);
-            }
-            overlaps
-        });
-        times
-    }
 }
 
-fn has_appeared(path: &[u8], activity: &[Range<f64>]) -> bool {
-    let Ok(found) = Path::new(OsStr::from_bytes(path)).symlink_metadata() else { return false };
-    // `gzip` and `cp -p` give a new file an old time of modification.
-    let time = found.ctime() as f64 + found.ctime_nsec() as f64 / 1e9;
-    let at = activity.partition_point(|period| period.end < time);
-    activity.get(at).is_some_and(|period| period.start <= time)
+fn has_appeared(path: &[u8], activity: &Activity) -> bool {
+    let found = Path::new(OsStr::from_bytes(path)).symlink_metadata();
+    found.is_ok_and(|file| activity.includes(change_time(&file)))
 }

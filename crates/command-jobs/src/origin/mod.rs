@@ -11,7 +11,8 @@ mod stamp;
 mod window;
 
 use std::collections::HashSet;
-use std::sync::{Arc, OnceLock};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use althing::{Error, ErrorKind};
 use althing_macros::compile_once;
@@ -27,7 +28,9 @@ pub(crate) use self::returns::Attempt;
 use self::returns::Returns;
 pub(crate) use self::stamp::Versions;
 use crate::Invalid;
+use crate::history::Stale;
 use crate::host::Feed;
+use crate::indices::Indices;
 use crate::inputs::Inputs;
 use crate::link::tree::is_staging;
 use crate::pattern::Pattern;
@@ -39,7 +42,6 @@ pub struct Origin {
     rules: Rules,
     pub(crate) returns: Returns,
     blocks: Option<Arc<Blocks>>,
-    outdated: OnceLock<Vec<Text>>,
     failure: watch::Sender<Option<String>>,
 }
 
@@ -50,6 +52,16 @@ pub struct Earlier {
     finished: HashSet<u64>,
     /// The paths that exist only because tasks have returned them.
     created: HashSet<Vec<u8>>,
+    /// The tasks whose transferred files have changed since.
+    pub changed: Vec<Stale>,
+    /// Those that could run again, and whose returned files are gone.
+    pub missing: Vec<Stale>,
+}
+
+/// How the files of a task that is done differ from what it has left.
+enum Change {
+    Transfers(Vec<Text>),
+    Gone(Text),
 }
 
 impl Origin {
@@ -63,7 +75,6 @@ impl Origin {
             rules: Rules::new(description)?,
             returns: Returns::new(name),
             blocks: blocks.map(Arc::new),
-            outdated: OnceLock::new(),
             failure: watch::Sender::new(None),
         }))
     }
@@ -73,7 +84,7 @@ impl Origin {
     pub async fn recall(&self, job: &CommandJob, retries_failed: bool) -> Result<Earlier, Error> {
         let mut earlier = Earlier::default();
         let Some(status) = job.status().await? else { return Ok(earlier) };
-        let block_bytes = Parameters::of(&status).block_bytes;
+        let Parameters { block_bytes, retired, .. } = Parameters::of(&status);
         if let Some((blocks, bytes @ 1..)) = self.blocks.as_ref().zip(block_bytes) {
             blocks.share.get_or_init(|| bytes);
         }
@@ -84,24 +95,33 @@ impl Origin {
                 earlier.finished.insert(task.index);
             }
             let paths = self.returned_by(&task);
-            self.returns.recall(task.index, &paths);
+            self.returns.recall(task.index, &paths, retired.contains(task.index));
             let positions = task.output.iter().flat_map(|output| &output.new_paths);
             earlier.created.extend(positions.filter_map(|at| Some(paths.get(*at)?.0.clone())));
-            let transfers = self.changed_transfers(status.id, &task).await;
-            changed.extend(transfers.map(|paths| (task.index, paths)));
+            if retired.contains(task.index) {
+                continue;
+            }
+
+            let stale = |path| Stale { index: task.index, path };
+            match self.find_change(status.id, &task).await {
+                Some(Change::Transfers(paths)) => changed.push((task.index, paths)),
+                Some(Change::Gone(path)) => earlier.missing.push(stale(path)),
+                None => {}
+            }
         }
         // A job changes a folder itself, if one task gets it and another returns into it.
         changed.retain(|(index, paths)| {
             !paths.iter().any(|path| self.returns.others_return_into(path.as_path(), *index))
         });
-        let firsts = changed.into_iter().filter_map(|(_, paths)| paths.into_iter().next());
-        self.outdated.get_or_init(|| firsts.collect());
+        let stale =
+            |(index, mut paths): (u64, Vec<Text>)| Some(Stale { index, path: paths.pop()? });
+        earlier.changed = changed.into_iter().filter_map(stale).collect();
         Ok(earlier)
     }
 
-    /// Returns the first path of each recalled task whose files have changed since it ran.
-    pub fn outdated(&self) -> &[Text] {
-        self.outdated.get().map_or(&[], Vec::as_slice)
+    /// Lets other tasks return the files of these.
+    pub fn retire(&self, indices: &Indices) {
+        self.returns.disown(indices);
     }
 
     /// Returns the test for a row of inputs that the job itself has made. When the same line
@@ -210,20 +230,34 @@ impl Origin {
         Ok(feed)
     }
 
-    async fn changed_transfers(&self, job: u32, task: &FinishedCommand) -> Option<Vec<Text>> {
+    async fn find_change(self: &Arc<Self>, job: u32, task: &FinishedCommand) -> Option<Change> {
         let output = task.output.as_ref().filter(|_| task.failure.is_none())?;
-        let then = output.transfers_stamp?;
         let [transfers, _] = self.rules.apply(&mut task.input.clone(), task.index).ok()?;
         let returns = self.returned_by(task);
-        let read = move || {
-            // People delete what is converted, to make room.
-            let exists = transfers.iter().all(|path| path.as_path().exists());
-            exists.then(|| (Versions::read(&transfers), transfers))
-        };
-        let (versions, transfers) = blocking(read).await?;
         let attempt = Attempt { job, index: task.index, token: output.token };
-        let now = self.returns.stamp(versions, attempt, &returns, &output.new_paths).await;
-        (now != Ok(then)).then_some(transfers)
+        if transfers.is_empty() && returns.is_empty() {
+            return None;
+        }
+
+        let origin = self.clone();
+        let then = output.transfers_stamp;
+        let new_paths = output.new_paths.clone();
+        let compare = move || {
+            // People delete what is converted, to make room.
+            if !transfers.iter().all(|path| path.as_path().exists()) {
+                return None;
+            }
+            let places = origin.returns.places(attempt, &returns);
+            let is_gone =
+                |(path, place): &(&Text, &PathBuf)| !place.exists() && !path.as_path().exists();
+            if let Some((path, _)) = returns.iter().zip(&places).find(is_gone) {
+                return Some(Change::Gone(path.clone()));
+            }
+
+            let now = Versions::read(&transfers).stamp_after(&returns, &places, &new_paths);
+            (now != Ok(then?)).then_some(Change::Transfers(transfers))
+        };
+        blocking(compare).await
     }
 
     /// Returns the plain paths, and then the matches of the patterns.

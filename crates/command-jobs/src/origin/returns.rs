@@ -18,6 +18,7 @@ use walkdir::WalkDir;
 use super::stamp::is_edited_since;
 use super::{CONTINUE_HINT, Versions};
 use crate::host::feed;
+use crate::indices::Indices;
 use crate::link::tree::{self, Durability, Fault, STAGING_PREFIX};
 use crate::link::wire::Source;
 use crate::protocol::Setback;
@@ -66,9 +67,15 @@ impl Returns {
         }
     }
 
-    pub(super) fn recall(&self, index: u64, paths: &[Text]) {
-        self.owners.lock().extend(paths.iter().map(|path| (path.as_path().to_owned(), index)));
+    pub(super) fn recall(&self, index: u64, paths: &[Text], is_retired: bool) {
+        if !is_retired {
+            self.owners.lock().extend(paths.iter().map(|path| (path.as_path().to_owned(), index)));
+        }
         self.progress.lock().earlier.extend(paths.first().map(|_| index));
+    }
+
+    pub(super) fn disown(&self, indices: &Indices) {
+        self.owners.lock().retain(|_, owner| !indices.contains(*owner));
     }
 
     pub(super) fn is_earlier(&self, index: u64) -> bool {
@@ -168,7 +175,11 @@ impl Returns {
         self.folders.lock().iter().for_each(|folder| _ = fs::remove_dir(folder));
     }
 
-    fn places(&self, Attempt { job, index, token }: Attempt, paths: &[Text]) -> Vec<PathBuf> {
+    pub(super) fn places(
+        &self,
+        Attempt { job, index, token }: Attempt,
+        paths: &[Text],
+    ) -> Vec<PathBuf> {
         let place = |(at, path): (usize, &Text)| {
             let folder = path.as_path().with_file_name(&self.hidden);
             self.folders.lock().insert(folder.clone());

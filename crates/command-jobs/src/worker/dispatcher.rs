@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing::jobs::{Failed, Task};
+use althing_process::blocking;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
@@ -12,6 +13,7 @@ use super::gate::Gate;
 use super::health::Health;
 use super::retries::{Next, Retries};
 use super::{Assignment, Member, Remote, Submitter};
+use crate::history::stamp_of;
 use crate::host::{Executor, Placement};
 use crate::protocol::{Order, Plan, Ran, Setback, Verdict};
 use crate::recording::Recording;
@@ -176,6 +178,13 @@ impl Dispatcher {
         let Ran { mut output, mut failure, is_whole } = ran;
         output.machine.clone_from(&self.machine);
         output.token = task.token.number();
+        let description = &self.site.plan().description;
+        if failure.is_none() && description.runs_in_place() {
+            let input = task.input.clone();
+            let folder = description.folder.clone();
+            output.inputs_stamp = blocking(move || stamp_of(&input, folder.as_path())).await;
+        }
+
         let name_bytes = output.matches.iter().map(Text::stored_size).sum();
         match recording.store(&self.job, is_whole, name_bytes).await {
             Ok(streams) => [output.stdout, output.stderr] = streams,

@@ -15,7 +15,7 @@ use std::time::Duration;
 use althing::Althing;
 use althing::jobs::Status;
 use althing_command_jobs::sent;
-use althing_command_jobs::stored::{CommandJob, Description, input_text};
+use althing_command_jobs::stored::{CommandJob, Description, Parameters, input_text};
 use althing_command_jobs::template::Label;
 use clap::{Args, Subcommand};
 use futures_util::TryStreamExt as _;
@@ -222,6 +222,7 @@ async fn print_results(
 ) -> Result<Outcome, Failure> {
     let job: &CommandJob = &althing.jobs(name);
     let before = require(job, name).await?;
+    let retired = Parameters::of(&before).retired;
     let mut printed = 0;
     let mut has_failure = false;
     if follow && let Some(text) = waiting_text(althing, &before).await {
@@ -231,6 +232,9 @@ async fn print_results(
     let print = async {
         while let Some(task) = results.try_next().await? {
             printed += 1;
+            if retired.contains(task.index) {
+                continue;
+            }
             has_failure |= task.failure.is_some();
             if !printer.print(&Loaded::new(job, task).await?)? {
                 return Ok(false);

@@ -87,8 +87,8 @@ command, each input is one.
 
 Results appear in the order of the inputs. Exits with 1 if a task failed. After Ctrl-C or a crash,
 the same line continues. A job without a name is forgotten once it has succeeded. A named job keeps
-its results, and its line then runs only new inputs. Anyone who can write to the engine can make its
-workers run commands.
+its results, and its line then runs what is new, changed or missing. Anyone who can write to the
+engine can make its workers run commands.
 
 Examples:
   althing run gzip -k {} ::: *.log
@@ -166,6 +166,10 @@ pub(crate) struct RunArguments {
 }
 
 impl RunArguments {
+    pub(super) const fn is_resuming(&self) -> bool {
+        self.resume || self.resume_failed
+    }
+
     /// Returns whether a command precedes the lists. Otherwise each input is one.
     pub(super) fn has_command(&self) -> bool {
         self.command.first().is_some_and(|word| !starts_list(word.as_encoded_bytes()))

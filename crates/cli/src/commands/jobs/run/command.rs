@@ -60,7 +60,6 @@ impl TaskArguments {
         description: &Description,
         files: &FileArguments,
         block_bytes: Option<u64>,
-        began: f64,
     ) -> Parameters {
         let resources = self.resources();
         let mut variables = needs::variables(description);
@@ -75,10 +74,10 @@ impl TaskArguments {
             resources,
             common_stamp: description.files.as_ref().map(|it| it.common_stamp()),
             block_bytes,
-            began: Some(began),
             cleans_up: files.cleans_up(),
             rest: files.rest_policy(),
             temporary_folder: files.tmpdir.as_ref().map(Text::of_path),
+            ..Parameters::default()
         }
     }
 

@@ -8,11 +8,13 @@ use althing_command_jobs::history::{Demand, HeldBack, History};
 use althing_command_jobs::inputs::{Inputs, Opened, Reader, Sources};
 use althing_command_jobs::origin::{Blocks, Earlier, Origin};
 use althing_command_jobs::sent::Paths;
-use althing_command_jobs::stored::Description;
+use althing_command_jobs::stored::{Description, Parameters};
 use althing_command_jobs::template::Syntax;
+use tokio::task::block_in_place;
 
 use super::identity::Identity;
 use super::pool_arguments::Machines;
+use super::stale::Staleness;
 use super::{RunArguments, command, lone_word};
 use crate::commands::jobs::connection::Connection;
 use crate::failure::Failure;
@@ -51,6 +53,7 @@ pub(super) struct Line {
     pub(super) inputs: Inputs,
     /// Without it, the stored inputs must be the first of the line.
     pub(super) history: Option<(History, Demand)>,
+    pub(super) staleness: Staleness,
     pub(super) held_back: HeldBack,
     pub(super) origin: Arc<Origin>,
 }
@@ -120,37 +123,49 @@ impl Draft {
         arguments: &RunArguments,
         identity: &Identity,
     ) -> Result<(Setting, Line), Failure> {
-        let demand = self.demand(arguments.resume || arguments.resume_failed);
+        let demand = self.demand(arguments.is_resuming());
         let (mut setting, origin, lists) = self.open_origin(&identity.name)?;
         let job = connection.althing.jobs(&identity.name);
         let status = job.status().await?;
         let status = status.filter(|it| !identity.replaces && Description::of(it).is_some());
-        let earlier = match status.is_some() && setting.description.needs_submitter() {
+
+        let mut earlier = match status.is_some() && setting.description.needs_submitter() {
             true => origin.recall(&job, identity.retries_failed).await?,
             false => Earlier::default(),
         };
-
-        let held_back = HeldBack::default();
-        let Some(mut lists) = lists else {
-            let inputs = origin.cut_blocks(Some(earlier)).expect("a job has lists or blocks");
-            return Ok((setting, Line { inputs, history: None, held_back, origin }));
-        };
-        let history = match &status {
+        let mut history = match status.as_ref().filter(|_| lists.is_some()) {
             Some(status) => History::read(&job, status).await?,
             None => None,
         };
+        let retired = status.as_ref().map(|it| Parameters::of(it).retired).unwrap_or_default();
+        let mut staleness = Staleness::new(retired);
+        staleness.kept = std::mem::take(&mut earlier.changed);
 
-        lists.opened = lists.opened.without(origin.own_products(earlier));
-        if let Some(history) = &history {
-            setting.began = history.unfinished_since().unwrap_or(setting.began);
-            if !arguments.add_new {
-                let is_held_back = history.hold_back(lists.has_words, held_back.clone());
-                lists.opened = lists.opened.without(is_held_back);
+        if let Some(history) = &mut history {
+            staleness.kept.extend(block_in_place(|| history.edited()));
+            // A task that runs again gets a new number.
+            if !setting.description.uses_numbers() {
+                staleness.renew(std::mem::take(&mut earlier.missing), arguments.is_resuming());
             }
+            history.retire(&staleness.retired);
+            origin.retire(&staleness.retired);
+            setting.began = history.unfinished_since().unwrap_or(setting.began);
         }
-        let inputs = lists.read(&setting).await?;
+
+        let held_back = HeldBack::default();
+        let inputs = match lists {
+            Some(mut lists) => {
+                lists.opened = lists.opened.without(origin.own_products(earlier));
+                if let Some(history) = history.as_ref().filter(|_| !arguments.add_new) {
+                    let is_held_back = history.hold_back(lists.has_words, held_back.clone());
+                    lists.opened = lists.opened.without(is_held_back);
+                }
+                lists.read(&setting).await?
+            }
+            None => origin.cut_blocks(Some(earlier)).expect("a job has lists or blocks"),
+        };
         let history = history.map(|history| (history, demand));
-        Ok((setting, Line { inputs, history, held_back, origin }))
+        Ok((setting, Line { inputs, history, staleness, held_back, origin }))
     }
 
     fn open_origin(self, job: &str) -> Result<(Setting, Arc<Origin>, Option<Lists>), Failure> {

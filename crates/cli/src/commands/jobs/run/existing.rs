@@ -1,7 +1,7 @@
 //! Decides whether a run continues, replaces or refuses the job that has its name.
 
 use althing::jobs::{Phase, Status};
-use althing_command_jobs::origin::Origin;
+use althing_command_jobs::history::Stale;
 use althing_command_jobs::sent;
 use althing_command_jobs::stored::{CommandJob, Description, Parameters};
 
@@ -39,7 +39,7 @@ pub(super) async fn prepare(
     let Some(mut status) = job.status().await? else {
         let has_log = arguments.output.joblog.as_deref().is_some_and(JobLog::has_tasks);
         let has_results = arguments.output.results.as_deref().is_some_and(Folder::has_files);
-        if (has_log || has_results) && (arguments.resume || arguments.resume_failed) {
+        if (has_log || has_results) && arguments.is_resuming() {
             return Err(Failure::usage(format!("there is no job `{}` to resume", identity.name))
                 .cause(format!(
                     "Althing resumes from {}, and not from --joblog or --results",
@@ -108,19 +108,19 @@ pub(super) fn require_same_files(
     arguments: &RunArguments,
     before: &Status,
     parameters: &Parameters,
-    origin: &Origin,
+    stale: &[Stale],
 ) -> Result<(), Failure> {
-    let (files, count) = match origin.outdated() {
+    let (files, count) = match stale {
         _ if before.done > 0 && Parameters::of(before).common_stamp != parameters.common_stamp => {
             ("a --basefile".to_owned(), before.done)
         }
         all @ [first, ..] => {
-            (format!("transferred files, as for {:?}", first.as_path()), all.len() as u64)
+            (format!("files such as {:?}", first.path.as_path()), all.len() as u64)
         }
         [] => return Ok(()),
     };
     let text = format!("{count} results of `{}` are from an older version of {files}", before.name);
-    if !arguments.resume && !arguments.resume_failed {
+    if !arguments.is_resuming() {
         return Err(Failure::usage(text).hint("--replace runs all again, and --resume keeps them"));
     }
     warn(&text);

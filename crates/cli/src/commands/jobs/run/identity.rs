@@ -23,7 +23,6 @@ use crate::commands::jobs::connection::Connection;
 use crate::failure::Failure;
 use crate::outcome::Outcome;
 use crate::output::warn;
-use crate::runtime::blocking;
 
 /// The number of the latest jobs of a command among which a line can find its own.
 const CANDIDATES_MAX: usize = 16;
@@ -61,14 +60,14 @@ impl Identity {
         let owner = format!("{}@{host}", geteuid().as_raw());
         let prefix = format!("{label}-{:08x}-", description.checksum(&owner));
 
-        let (claim, is_outdated) = match find_earlier(connection, &prefix, draft).await? {
+        let (claim, has_expired) = match find_earlier(connection, &prefix, draft).await? {
             Some(found) => found,
             None => (Claim::new(&prefix), false),
         };
         Ok(Self {
             name: claim.job.clone(),
             label,
-            replaces: replace || is_outdated,
+            replaces: replace || has_expired,
             retries_failed: true,
             claim: Some(claim),
         })
@@ -112,7 +111,7 @@ impl Identity {
     }
 }
 
-/// Returns the job that the line continues, and whether its results are too old for that.
+/// Returns the job that the line continues, and whether results of it have expired.
 async fn find_earlier(
     connection: &Connection,
     prefix: &str,
@@ -140,7 +139,7 @@ async fn find_earlier(
             unread => unread.insert(lists.opened.preview().await),
         };
         if history.is_continued_by(line, demand) {
-            return Ok(Some((claim, blocking(move || history.is_outdated()).await)));
+            return Ok(Some((claim, false)));
         }
     }
     Ok(None)

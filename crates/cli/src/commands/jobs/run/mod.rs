@@ -15,6 +15,7 @@ mod lone_word;
 mod pool_arguments;
 mod progress;
 mod reduce;
+mod stale;
 mod summary;
 
 use std::cell::Cell;
@@ -154,10 +155,14 @@ impl<'a> Run<'a> {
         }
         let before =
             existing::prepare(connection, arguments, identity, &mut description, format).await?;
-        let parameters =
-            arguments.tasks.parameters(&description, &arguments.files, origin.block_bytes(), began);
+        let parameters = Parameters {
+            began: Some(began),
+            retired: line.staleness.retired.clone(),
+            ..arguments.tasks.parameters(&description, &arguments.files, origin.block_bytes())
+        };
         if let Some(status) = &before {
-            existing::require_same_files(arguments, status, &parameters, &origin)?;
+            existing::require_same_files(arguments, status, &parameters, &line.staleness.kept)?;
+            line.staleness.announce(format);
         }
         origin.set_comparing(before.is_some());
         if description.files.is_some() {

@@ -126,7 +126,7 @@ impl Run<'_> {
         let latest = latest.filter(|it| (1..1 << 36).contains(&it.as_secs()));
         let time = latest.map(|it| humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + it));
         let time = time.map(|it| format!(" at {it}")).unwrap_or_default();
-        if !self.arguments.resume && !self.arguments.resume_failed {
+        if !self.arguments.is_resuming() {
             eprint_line(format!(
                 "warning: nothing ran: the job `{}` had finished{time}, and its results are old; \
                  --replace runs the inputs again",
@@ -187,8 +187,8 @@ impl Run<'_> {
             let machines = count_text(tally.machines.len() as u64, "machine");
             text += &format!(" ({}) on {machines}", rate_text(count as f64 / seconds));
         }
-        if earlier > 0 {
-            text += &format!(", and {earlier} from an earlier run");
+        if let kept @ 1.. = earlier.saturating_sub(self.parameters.retired.count()) {
+            text += &format!(", and {kept} from an earlier run");
         }
         text + &match status.failed {
             0 => ", none failed".to_owned(),

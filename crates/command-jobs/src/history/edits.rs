@@ -1,0 +1,51 @@
+//! Finds the tasks whose input files were edited after they had run. Its calls block.
+
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use super::activity::change_time;
+use super::{History, Stale, State, Task, hash};
+use crate::stored::{Input, Text};
+
+/// Returns `None` if no value of the input names a file.
+pub(crate) fn stamp_of(input: &Input, folder: &Path) -> Option<u32> {
+    let add = |stamp: Option<u32>, (_, file): (&Text, Metadata)| {
+        let version = format!("{} {}.{};", file.len(), file.mtime(), file.mtime_nsec());
+        Some(crc32c::crc32c_append(stamp.unwrap_or(0), version.as_bytes()))
+    };
+    files_of(input, folder).fold(None, add)
+}
+
+impl History {
+    pub fn edited(&self) -> Vec<Stale> {
+        let activity = self.activity();
+        let here = Path::new("");
+        let find = |(index, task): (u64, &Task)| {
+            let (then, time) = task.stamp.zip(task.time.as_ref())?;
+            let input = task.decode();
+            stamp_of(&input, here).filter(|now| *now != then)?;
+
+            // The stamp also differs if a worker has its own copy, or if other tasks write to it.
+            let is_edited = |(path, file): &(&Text, Metadata)| {
+                let changed = change_time(file);
+                let is_shared = self.values.get(&hash(&path.0)) > Some(&1);
+                changed > time.end && !(is_shared && activity.includes(changed))
+            };
+            let (path, _) = files_of(&input, here).find(is_edited)?;
+            Some(Stale { index, path: path.clone() })
+        };
+        (0..)
+            .zip(&self.tasks)
+            .filter(|(_, task)| task.state == State::Done)
+            .filter_map(find)
+            .collect()
+    }
+}
+
+fn files_of<'a>(input: &'a Input, folder: &'a Path) -> impl Iterator<Item = (&'a Text, Metadata)> {
+    input.iter().flatten().filter_map(|value| {
+        let found = folder.join(value.as_path()).metadata().ok();
+        found.filter(Metadata::is_file).map(|file| (value, file))
+    })
+}
