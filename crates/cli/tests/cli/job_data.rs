@@ -144,7 +144,7 @@ fn blocks_have_whole_records_and_the_header() {
 fn compressed_data_is_cut_only_on_request() {
     let site = Site::new();
     site.bash("seq 9999 | gzip >log.gz");
-    let run = |options, script| {
+    let run = |options: &str, script: &str| {
         site.run_script(&format!("run j --replace -a log.gz {options}"), script, "")
     };
 

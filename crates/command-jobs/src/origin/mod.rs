@@ -81,7 +81,11 @@ impl Origin {
 
     /// Reads the results of the job that this run continues.
     #[compile_once]
-    pub async fn recall(&self, job: &CommandJob, retries_failed: bool) -> Result<Earlier, Error> {
+    pub async fn recall(
+        self: &Arc<Self>,
+        job: &CommandJob,
+        retries_failed: bool,
+    ) -> Result<Earlier, Error> {
         let mut earlier = Earlier::default();
         let Some(status) = job.status().await? else { return Ok(earlier) };
         let Parameters { block_bytes, retired, .. } = Parameters::of(&status);
