@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::command::text_of;
 
-/// The machine code of the command of 0.2.0 on x86-64 Linux.
-const RECORDED_BYTES: u64 = 60_000_000;
+/// The machine code of the optimized command on x86-64 Linux.
+const RECORDED_BYTES: u64 = 32_100_000;
 /// The command may be a twentieth larger.
 const LIMIT_BYTES: u64 = RECORDED_BYTES + RECORDED_BYTES / 20;
 
