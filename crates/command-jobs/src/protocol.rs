@@ -6,7 +6,7 @@
 //! Start, the common files    -->     <--  Ready or Unfit; later Leaving
 //! Sent                       -->     <->  the files of --send
 //! Run                        -->     <--  Admitted
-//!      its files, its block  -->     <--  Output ...; Files, those that return; Rest, the others; Ended
+//!      its files, its block  -->     <--  Output ...; Files and Rest, each with a tree; Ended
 //! Stop                       -->
 //! ```
 

@@ -136,7 +136,7 @@ impl Run<'_> {
         true
     }
 
-    /// It warns also under `--quiet`, because the line has these inputs and gives no result for them.
+    /// It warns also under `--quiet`, because these inputs get no result.
     pub(super) fn warn_of_held_back(&self) {
         let (count @ 1.., files) = self.held_back.so_far() else { return };
         let inputs = count_text(count, "further input");
