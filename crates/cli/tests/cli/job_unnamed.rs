@@ -93,8 +93,10 @@ fn files_after_a_lone_program_are_executed_only_with_consent_or_a_warning() {
     };
     assert_eq!([typed("\n"), typed("y\n")], [(Some(2), 0), (Some(0), 1)]);
 
-    let (code, _, said) = site.enter(&format!("setsid -w sh -c '{line}'"));
-    assert!(code == Some(0) && said.contains("write `althing run -- cksum`"), "{said}");
+    for line in [line, "althing run cksum --replace -k -- {} ::: ./tool"] {
+        let (code, _, said) = site.enter(&format!("setsid -w sh -c '{line}'"));
+        assert!(code == Some(0) && said.contains("write `althing run -- cksum`"), "{said}");
+    }
     let (code, _, said) = site.enter("echo 'echo a' | althing run cksum --replace --quiet");
     assert_eq!((code, &*said), (Some(0), ""));
 }

@@ -50,7 +50,9 @@ pub(super) async fn confirm_commands(
     opened: &mut Opened,
 ) -> Result<(), Failure> {
     let Some(name) = &arguments.name else { return Ok(()) };
-    if arguments.has_command() || find_own_program(name.as_bytes()).is_none() {
+    // `run rm -- {}` has a name too, although GNU parallel would pass the `--` to `rm`.
+    let runs_inputs = !arguments.has_command() || arguments.command[0] == "{}";
+    if !runs_inputs || find_own_program(name.as_bytes()).is_none() {
         return Ok(());
     }
     let rows = opened.preview().await.rows;
