@@ -66,12 +66,14 @@ fn the_same_pattern_continues_and_never_takes_the_results_for_inputs() {
         site.bash("touch go");
 
         let (code, output, said) = site.enter(&line);
-        assert_eq!((code, &*output), (Some(0), "in/a\nin/b\nin/c\nin/d\n"), "{line}: {said}");
+        let all = "in/a\nin/b\nin/c\nin/d\n";
+        let expected = if name.is_empty() && keep.is_empty() { "in/c\nin/d\n" } else { all };
+        assert_eq!((code, &*output), (Some(0), expected), "{line}: {said}");
         assert!(said.contains("such as in/a.gz, in/b.gz; --add-new"), "{said}");
         if !name.is_empty() {
             assert!(site.enter(&line).2.contains("left out 4 further inputs"));
         }
-        assert_eq!(site.file("ran"), output);
+        assert_eq!(site.file("ran"), all);
     }
 }
 

@@ -40,9 +40,16 @@ impl Demand {
 
 impl History {
     /// Returns the stored inputs followed by the new ones of `line`, and the order of the results.
+    /// With `keeps_absent`, that has the tasks of an interrupted job which the line lacks.
     #[compile_once]
-    pub async fn arrange(self, line: Inputs, demand: Demand) -> Result<(Inputs, Order), Invalid> {
+    pub async fn arrange(
+        self,
+        line: Inputs,
+        demand: Demand,
+        keeps_absent: bool,
+    ) -> Result<(Inputs, Order), Invalid> {
         let mut line = line.fuse().boxed();
+        let lists_done = keeps_absent && !self.has_finished;
         let mut matcher = Matcher::new(self, demand);
         let (indices, new) = matcher.read_ahead(&mut line).await?;
         matcher.require_demanded()?;
@@ -52,7 +59,8 @@ impl History {
         let (sender, order) = Order::channel();
         let stored = matcher.tasks.len() as u64;
         let last = indices.iter().copied().filter(|index| *index < stored).max().unwrap_or(0);
-        let mut lister = Lister { is_listed: vec![false; stored as usize], matcher, sender };
+        let mut lister =
+            Lister { is_listed: vec![false; stored as usize], matcher, lists_done, sender };
         lister.list_absent(last);
         indices.into_iter().for_each(|index| lister.list(index));
 
@@ -166,6 +174,8 @@ impl Matcher {
 struct Lister {
     matcher: Matcher,
     is_listed: Vec<bool>,
+    /// Whether a task that is done is listed although the line lacks it.
+    lists_done: bool,
     sender: mpsc::UnboundedSender<u64>,
 }
 
@@ -193,9 +203,9 @@ impl Lister {
     /// Lists the tasks before `end` that are not in the line, and yet belong to this run.
     fn list_absent(&mut self, end: u64) {
         for index in 0..end as usize {
-            let Matcher { tasks, is_in_line, has_finished, .. } = &self.matcher;
+            let Matcher { tasks, is_in_line, .. } = &self.matcher;
             let state = tasks[index].state;
-            let is_over = state == State::Retired || *has_finished && state == State::Done;
+            let is_over = state == State::Retired || !self.lists_done && state == State::Done;
             if !is_in_line[index] && !is_over {
                 self.list(index as u64);
             }

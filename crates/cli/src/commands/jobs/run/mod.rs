@@ -228,7 +228,8 @@ impl<'a> Run<'a> {
     async fn submit_and_follow(&self, line: Line, printer: Printer) -> Result<Outcome, Failure> {
         let (inputs, order) = match line.history {
             Some((history, demand)) => {
-                let (inputs, order) = history.arrange(line.inputs, demand).await?;
+                let (inputs, order) =
+                    history.arrange(line.inputs, demand, self.identity.is_named()).await?;
                 (inputs, Some(order))
             }
             None => (line.inputs, None),
