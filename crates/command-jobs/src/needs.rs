@@ -21,6 +21,24 @@ const PROVIDED: &str = "_ BASH BASHPID EUID HOSTNAME IFS LINENO OLDPWD OSTYPE PP
     SECONDS SHELL SHLVL UID PARALLEL_SEQ PARALLEL_JOBSLOT ALTHING_JOB ALTHING_SEQ ALTHING_ATTEMPT \
     ALTHING_TOKEN";
 
+/// The programs whose first argument is a script, without the number of their version.
+const INTERPRETERS: &str = "Rscript bash dash julia lua node perl php python ruby sh zsh";
+
+/// Returns the words of the command that name programs or scripts by their paths.
+pub fn scripts(description: &Description) -> Vec<Text> {
+    let words = description.command.iter().flat_map(|it| it.0.split(u8::is_ascii_whitespace));
+    let mut follows_interpreter = false;
+    let is_script = |word: &&[u8]| {
+        let program = String::from_utf8_lossy(word);
+        let program = program.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.');
+        let is_interpreter = INTERPRETERS.split(' ').any(|it| Path::new(program).ends_with(it));
+        std::mem::replace(&mut follows_interpreter, is_interpreter)
+            || word.contains(&b'/') && find_own_program(word).is_some()
+    };
+    let plain = words.filter(|word| !word.is_empty() && !word.starts_with(b"-"));
+    plain.filter(is_script).map(|word| Text(word.into())).collect()
+}
+
 /// Returns the file that runs for `name` in `folder`. `path` replaces this process's `PATH`.
 pub fn find_program(name: &[u8], folder: &Path, path: Option<&Text>) -> Option<PathBuf> {
     let is_executable = |file: &PathBuf| {

@@ -95,6 +95,8 @@ pub struct Parameters {
     pub temporary_folder: Option<Text>,
     /// Stands for the version of [`Files::common`].
     pub common_stamp: Option<u32>,
+    /// Stands for the version of the scripts that the command names.
+    pub scripts_stamp: Option<u32>,
     pub block_bytes: Option<u64>,
     /// The start of the latest run that found the job absent or finished, as Unix time in seconds.
     pub began: Option<f64>,

@@ -34,6 +34,23 @@ fn the_same_line_runs_only_the_failed_tasks_and_those_of_edited_files() {
 }
 
 #[test]
+fn the_results_of_an_older_script_stay_only_on_request() {
+    for (command, option, printed) in
+        [("sh -e tool", "--resume", "old a"), ("./tool", "--replace", "new a")]
+    {
+        let site = Site::new();
+        site.bash("echo 'echo old $1; test $1 != b' >tool; chmod +x tool");
+        let run = |option| site.enter(&format!("althing run {option} {command} ::: a b"));
+        assert_eq!(run("").0, Some(1));
+
+        site.bash("echo 'echo new $1' >tool");
+        let (code, _, said) = run("");
+        assert!(code == Some(2) && said.contains("older version of its script"), "{said}");
+        assert_eq!(run(option).1, format!("{printed}\nnew b\n"));
+    }
+}
+
+#[test]
 fn other_inputs_are_another_job_and_leave_the_interrupted_one_alone() {
     let site = Site::new();
     let run =

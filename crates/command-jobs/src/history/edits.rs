@@ -9,7 +9,7 @@ use super::{History, Stale, State, Task, hash};
 use crate::stored::{Input, Text};
 
 /// Returns `None` if no value of the input names a file.
-pub(crate) fn stamp_of(input: &Input, folder: &Path) -> Option<u32> {
+pub fn stamp_of(input: &Input, folder: &Path) -> Option<u32> {
     let add = |stamp: Option<u32>, (_, file): (&Text, Metadata)| {
         let version = format!("{} {}.{};", file.len(), file.mtime(), file.mtime_nsec());
         Some(crc32c::crc32c_append(stamp.unwrap_or(0), version.as_bytes()))

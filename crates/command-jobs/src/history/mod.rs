@@ -19,7 +19,7 @@ use althing_macros::compile_once;
 use futures_util::TryStreamExt as _;
 
 pub use self::arrangement::Demand;
-pub(crate) use self::edits::stamp_of;
+pub use self::edits::stamp_of;
 pub use self::order::Order;
 pub use self::products::HeldBack;
 use crate::indices::Indices;

@@ -36,7 +36,7 @@ pub(super) async fn prepare(
         }
     }
     let job: CommandJob = connection.althing.jobs(&identity.name);
-    let Some(mut status) = job.status().await? else {
+    let Some(status) = job.status().await? else {
         let has_log = arguments.output.joblog.as_deref().is_some_and(JobLog::has_tasks);
         let has_results = arguments.output.results.as_deref().is_some_and(Folder::has_files);
         if (has_log || has_results) && arguments.is_resuming() {
@@ -81,11 +81,20 @@ pub(super) async fn prepare(
         return Err(Failure::usage(exists).cause(cause).hint(REPLACE_HINT));
     }
     announce(&status, identity, &exists, format);
-    if identity.retries_failed && status.failed > 0 {
-        job.retry().await?;
-        status = require(&job, &identity.name).await?;
-    }
     Ok(Some(status))
+}
+
+/// Opens the failed tasks if the run retries them, and returns the job as it then is.
+pub(super) async fn reopen(
+    job: &CommandJob,
+    identity: &Identity,
+    status: Status,
+) -> Result<Status, Failure> {
+    if !identity.retries_failed || status.failed == 0 {
+        return Ok(status);
+    }
+    job.retry().await?;
+    require(job, &identity.name).await
 }
 
 fn announce(status: &Status, identity: &Identity, exists: &str, format: Format) {
@@ -110,10 +119,15 @@ pub(super) fn require_same_files(
     parameters: &Parameters,
     stale: &[Stale],
 ) -> Result<(), Failure> {
+    let stored = Parameters::of(before);
+    // The user of a name expects old results.
+    let has_other_script =
+        arguments.name.is_none() && stored.scripts_stamp != parameters.scripts_stamp;
     let (files, count) = match stale {
-        _ if before.done > 0 && Parameters::of(before).common_stamp != parameters.common_stamp => {
+        _ if before.done > 0 && stored.common_stamp != parameters.common_stamp => {
             ("a --basefile".to_owned(), before.done)
         }
+        _ if before.done > 0 && has_other_script => ("its script".to_owned(), before.done),
         all @ [first, ..] => {
             (format!("files such as {:?}", first.path.as_path()), all.len() as u64)
         }

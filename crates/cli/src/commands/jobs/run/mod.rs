@@ -153,16 +153,17 @@ impl<'a> Run<'a> {
         if has_guests && connection.default_note().is_none() {
             offer.note_if_local(format);
         }
-        let before =
+        let mut before =
             existing::prepare(connection, arguments, identity, &mut description, format).await?;
         let parameters = Parameters {
             began: Some(began),
             retired: line.staleness.retired.clone(),
             ..arguments.tasks.parameters(&description, &arguments.files, origin.block_bytes())
         };
-        if let Some(status) = &before {
-            existing::require_same_files(arguments, status, &parameters, &line.staleness.kept)?;
+        if let Some(status) = before.take() {
+            existing::require_same_files(arguments, &status, &parameters, &line.staleness.kept)?;
             line.staleness.announce(format);
+            before = Some(existing::reopen(&althing.jobs(name), identity, status).await?);
         }
         origin.set_comparing(before.is_some());
         if description.files.is_some() {
