@@ -81,6 +81,17 @@ fn two_runs_of_one_line_at_the_same_time_share_nothing() {
 }
 
 #[test]
+fn a_failure_does_not_keep_other_blocks_or_batches_from_running() {
+    let site = Site::new();
+    for options in ["--pipe -N2 grep 1", "-j1 -X 'echo {} | grep 1'"] {
+        assert_eq!(site.enter(&format!("seq 2 5 | althing run {options}")).0, Some(1));
+        let (code, output, said) =
+            site.enter(&format!("(echo 1; seq 2 5) | althing run {options}"));
+        assert!(code != Some(2) && output.starts_with('1'), "{said}");
+    }
+}
+
+#[test]
 fn a_failed_reduction_keeps_the_results() {
     let site = Site::new();
     let run = |script| {

@@ -60,14 +60,15 @@ impl Identity {
         let owner = format!("{}@{host}", geteuid().as_raw());
         let prefix = format!("{label}-{:08x}-", description.checksum(&owner));
 
-        let (claim, has_expired) = match find_earlier(connection, &prefix, draft).await? {
+        let (claim, starts_over) = match find_earlier(connection, &prefix, arguments, draft).await?
+        {
             Some(found) => found,
             None => (Claim::new(&prefix), false),
         };
         Ok(Self {
             name: claim.job.clone(),
             label,
-            replaces: replace || has_expired,
+            replaces: replace || starts_over,
             retries_failed: true,
             claim: Some(claim),
         })
@@ -111,10 +112,11 @@ impl Identity {
     }
 }
 
-/// Returns the job that the line continues, and whether results of it have expired.
+/// Returns the job that the line continues, and whether it starts over.
 async fn find_earlier(
     connection: &Connection,
     prefix: &str,
+    arguments: &RunArguments,
     draft: &mut Draft,
 ) -> Result<Option<(Claim, bool)>, Failure> {
     let mut jobs = connection.althing.list_jobs().await?;
@@ -122,16 +124,21 @@ async fn find_earlier(
     jobs.sort_by_key(|(_, revision)| std::cmp::Reverse(*revision));
 
     let demand = draft.demand(false);
+    // Such a job refuses other data, which a later line is likely to have.
+    let is_rigid = (draft.is_batched() || !arguments.send.is_empty()) && !arguments.is_resuming();
     let mut preview: Option<Preview> = None;
     for claim in jobs.iter().filter_map(|(name, _)| Claim::take(name)).take(CANDIDATES_MAX) {
         let job: CommandJob = connection.althing.jobs(&claim.job);
         let Some(status) = job.status().await?.filter(|it| it.phase != Phase::Cancelled) else {
             continue;
         };
+        let has_finished = status.phase == Phase::Finished;
         // The submission compares blocks, and the inputs of a job that is too large to read.
-        let Data::Lists(lists) = &mut draft.data else { return Ok(Some((claim, false))) };
+        let Data::Lists(lists) = &mut draft.data else {
+            return Ok(Some((claim, is_rigid && has_finished)));
+        };
         let Some(history) = History::read(&job, &status).await? else {
-            return Ok(Some((claim, status.phase == Phase::Finished)));
+            return Ok(Some((claim, has_finished)));
         };
 
         let line = match &mut preview {
@@ -139,7 +146,7 @@ async fn find_earlier(
             unread => unread.insert(lists.opened.preview().await),
         };
         if history.is_continued_by(line, demand) {
-            return Ok(Some((claim, false)));
+            return Ok(Some((claim, is_rigid && has_finished)));
         }
     }
     Ok(None)

@@ -96,9 +96,8 @@ impl Run<'_> {
         };
         Err(match status.failed {
             0 => failure,
-            _ if !self.identity.is_named() => {
-                failure.hint(format!("{}, then the same line runs only those", command("failed")))
-            }
+            _ if !self.identity.is_named() => failure
+                .hint(format!("{}, then this command with --resume-failed", command("failed"))),
             _ => failure.hint(format!(
                 "{}, then this command with --resume-failed, or {}",
                 command("failed"),
