@@ -98,6 +98,14 @@ fn a_file_that_appears_during_a_pause_runs_on_request_or_at_the_end_of_a_list() 
 }
 
 #[test]
+fn a_file_that_arrived_during_a_finished_job_is_appended_unless_it_has_the_name_of_an_input() {
+    let site = Site::new();
+    site.bash("mkdir in; touch in/a");
+    let line = "althing run j -- '[ {} != in/a ] || touch in/a.gz in/b; echo {}' ::: in/*";
+    assert_eq!([site.enter(line).1, site.enter(line).1], ["in/a\n", "in/a\nin/b\n"]);
+}
+
+#[test]
 fn a_removed_input_needs_its_returned_file_no_longer() {
     let site = Site::new();
     site.bash("mkdir in; touch in/{a,b}");

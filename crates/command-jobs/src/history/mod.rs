@@ -40,6 +40,8 @@ pub struct History {
     /// By their indices.
     tasks: Vec<Task>,
     values: Uses,
+    /// The hashes of their file names, without extensions.
+    stems: HashSet<u64>,
     /// See [`Parameters::began`].
     began: Option<f64>,
     has_finished: bool,
@@ -74,6 +76,7 @@ pub struct Stale {
 struct Found {
     tasks: BTreeMap<u64, Task>,
     values: Uses,
+    stems: HashSet<u64>,
     bytes: usize,
     retired: Indices,
 }
@@ -95,6 +98,7 @@ impl History {
                     name: status.name.clone(),
                     tasks: found.tasks.into_values().collect(),
                     values: found.values,
+                    stems: found.stems,
                     began,
                     has_finished,
                 }));
@@ -167,6 +171,7 @@ impl Found {
         if self.tasks.insert(index, task).is_none() {
             self.bytes += bytes;
             for value in input.iter().flatten() {
+                self.stems.insert(hash(stem_of(&value.0)));
                 *self.values.entry(hash(&value.0)).or_default() +=
                     u64::from(state != State::Retired);
             }
@@ -182,6 +187,11 @@ impl Found {
 
 fn encode(input: &Input) -> Vec<u8> {
     serde_json::to_vec(input).expect("it has no map")
+}
+
+fn stem_of(path: &[u8]) -> &[u8] {
+    let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    name.split(|byte| *byte == b'.').next().unwrap_or_default()
 }
 
 fn hash(value: &[u8]) -> u64 {

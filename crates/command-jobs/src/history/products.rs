@@ -3,6 +3,7 @@
 //! When the same line runs again, `in/*` also finds what its commands have written there. Nothing
 //! records which files a command writes, so the user decides on each that appeared while it ran.
 
+use std::collections::HashSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::activity::{Activity, change_time};
-use super::{History, hash};
+use super::{History, hash, stem_of};
 use crate::template::Row;
 
 const EXAMPLES_MAX: usize = 3;
@@ -35,22 +36,30 @@ impl HeldBack {
 }
 
 impl History {
-    /// Returns the test for a row that is held back. Unless the rows `are_words` of the line, those
-    /// that follow all stored rows count as appended to a list, and pass.
+    /// Returns the test for a row that is held back.
+    ///
+    /// A row that follows all stored rows is appended to a list, and passes. If the rows
+    /// `are_words` of the line, that needs a finished job, and a file not named after an input.
     pub fn hold_back(
         &self,
         are_words: bool,
         held: HeldBack,
     ) -> impl FnMut(&Row) -> bool + Send + use<> {
         let values = self.values.clone();
+        let stems = if are_words { self.stems.clone() } else { HashSet::new() };
         let activity = self.activity();
         // It is `None` once a further row has come too early.
-        let mut awaited = Some(values.values().sum::<u64>()).filter(|_| !are_words);
+        let mut awaited =
+            Some(values.values().sum::<u64>()).filter(|_| !are_words || self.has_finished);
 
         move |row| {
+            let is_named_after_input = |it: &Vec<u8>| {
+                !values.contains_key(&hash(it)) && stems.contains(&hash(stem_of(it)))
+            };
             let mut further = row.iter().filter(|it| !values.contains_key(&hash(it))).peekable();
             match (awaited, further.peek()) {
-                (Some(0), _) => return false,
+                (Some(0), _) if !row.iter().any(is_named_after_input) => return false,
+                (Some(0), _) => {}
                 (_, None) => awaited = awaited.map(|it| it.saturating_sub(row.len() as u64)),
                 (_, Some(_)) => awaited = None,
             }

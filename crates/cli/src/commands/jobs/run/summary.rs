@@ -140,9 +140,14 @@ impl Run<'_> {
         let (count @ 1.., files) = self.held_back.so_far() else { return };
         let inputs = count_text(count, "further input");
         let files = Vec::from_iter(files.iter().map(|file| printable_truncated(file, 80)));
+        // By then, a job without a name is forgotten.
+        let advice = match self.identity.is_named() {
+            true => "--add-new runs such files too",
+            false => "--add-new would have run them, and a line with only those does now",
+        };
         eprint_line(format!(
-            "warning: the run has left out {inputs} that appeared while the job ran, and may be \
-             its results, such as {}; --add-new runs such files too",
+            "warning: the run has left out {inputs} that appeared after the job began, and may be \
+             its results, such as {}; {advice}",
             files.join(", ")
         ));
     }
