@@ -151,7 +151,8 @@ fn compressed_data_is_cut_only_on_request() {
     let refused = run("--pipepart --block 4k", "touch ran");
     assert_eq!((code(&refused), site.path("ran").exists()), (Some(2), false));
     assert!(stderr(&refused).contains("compressed with gzip"), "{refused:?}");
-    assert_eq!(run("--pipepart", "gzip -d | tail -n 1").stdout, b"9999\n");
+    let whole = run("--pipepart", "gzip -d | tail -n 1");
+    assert!(whole.stdout == b"9999\n" && stderr(&whole).contains("compressed"), "{whole:?}");
 
     for (options, has_warning) in [("--pipe", true), ("--pipepart --recend=", false)] {
         let copied = run(&format!("{options} --block 4k --reduce gunzip|tail"), "cat");

@@ -199,7 +199,7 @@ impl Blocks {
                 break;
             }
             // A command such as `cat` or `wc -c` gets the right result from any parts.
-            if let Some(fault) = compression.take_if(|_| index > 0) {
+            if let Some(fault) = compression.take() {
                 (self.splitting.warn)(&fault);
             }
             file.inspect(|_| self.window.add(index, size));
@@ -240,8 +240,10 @@ impl Blocks {
             if end == start {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            if let Some(fault) = compression.take_if(|_| end < stamp.size) {
-                return Err(io::Error::other(fault));
+            match compression.take() {
+                Some(fault) if end < stamp.size => return Err(io::Error::other(fault)),
+                Some(fault) => (self.splitting.warn)(&fault),
+                None => {}
             }
             emit(start..end, crc32c(identity.as_bytes()))?;
             start = end;
@@ -250,7 +252,7 @@ impl Blocks {
     }
 
     /// Fails if the records cannot be found in data with this `start`. Returns what to say if it is
-    /// compressed, and has more than one block.
+    /// compressed.
     fn check_encoding(&self, start: &[u8]) -> io::Result<Option<String>> {
         let records = &self.splitting.records;
         let has_marks = !records.end.is_empty() || !records.start.is_empty();
