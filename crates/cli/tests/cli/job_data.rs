@@ -77,6 +77,8 @@ fn what_a_task_has_made_and_not_returned_is_kept_and_named() {
     let (output, left) = run("--trc absent --return-rest rest");
     assert_eq!((code(&output), &*left), (Some(1), "\n"));
     assert_eq!(site.bash("cd rest/1; cat in.out in.index deep/log __/above"), "1\n2\n3\n3\n");
+    run("--trc {}.out --return-rest rest");
+    assert_eq!(site.bash("ls rest/*/in.index | wc -l").trim(), "2");
 }
 
 #[test]

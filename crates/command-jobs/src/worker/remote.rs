@@ -184,7 +184,12 @@ impl Remote {
         let RestPolicy::Return(folder) = &self.plan.parameters.rest else {
             return Err(Setback::Lost);
         };
-        let place = folder.as_path().join((order.index + 1).to_string());
+        let first = folder.as_path().join((order.index + 1).to_string());
+        // An earlier attempt or job can have left its files under this number.
+        let further = (2..).map(|count: u32| first.with_extension(count.to_string()));
+        let mut places = std::iter::once(first.clone()).chain(further);
+        let place = places.find(|it| it.symlink_metadata().is_err()).unwrap_or_default();
+
         match tree::receive(from, std::slice::from_ref(&place), Durability::Synced).await {
             // The host keeps what it cannot send.
             Ok(()) | Err(tree::Fault::Unreadable(_)) => Ok(()),
