@@ -41,6 +41,8 @@ pub mod work;
 #[doc(hidden)]
 pub use althing_engine_api::{backoff, clock};
 #[doc(hidden)]
+pub use observe::next_refusal_for_room;
+#[doc(hidden)]
 pub mod term;
 
 #[doc(inline)]

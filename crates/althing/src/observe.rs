@@ -3,7 +3,10 @@
 //! With the feature `metrics`, values go to the program's `metrics` recorder. Wait, hold and loss
 //! metrics have the label `kind`: `lock`, `rwlock` and so on.
 
+use std::sync::LazyLock;
 use std::time::Duration;
+
+use tokio::sync::watch;
 
 #[cfg(feature = "metrics")]
 use crate::ErrorKind;
@@ -49,6 +52,24 @@ pub(crate) fn record_renewal(is_kept: bool) {
         metrics::counter!("althing_renewals_total", "outcome" => outcome).increment(1);
     }
     tracing::trace!(is_kept, "renewed");
+}
+
+/// The latest error with which a full store has refused a request of this process.
+static REFUSAL_FOR_ROOM: LazyLock<watch::Sender<Option<Error>>> = LazyLock::new(Default::default);
+
+/// Tells [`next_refusal_for_room`] of a failed request, if a full store is its cause.
+pub(crate) fn record_if_full(error: &Error) {
+    if error.is_full() {
+        REFUSAL_FOR_ROOM.send_replace(Some(error.clone()));
+    }
+}
+
+/// Resolves when a full store next refuses a request that this process then repeats.
+#[doc(hidden)]
+pub async fn next_refusal_for_room() -> Error {
+    let mut refusals = REFUSAL_FOR_ROOM.subscribe();
+    refusals.changed().await.expect("the sender is static");
+    refusals.borrow().clone().expect("each change is an error")
 }
 
 /// Counts a request in `althing_requests_failing` until it is dropped. Readiness probes read that.

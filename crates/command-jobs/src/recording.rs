@@ -100,29 +100,31 @@ impl Recording {
     }
 
     /// Returns standard output and standard error as a result holds them, beside `other_bytes`.
+    /// `diverts` gets each with its number, and says whether it takes it in place of the engine.
     pub(crate) async fn store(
         self,
         job: &CommandJob,
         is_whole: bool,
         other_bytes: usize,
+        diverts: impl Fn(usize, &Spool) -> bool,
     ) -> io::Result<[Stream; 2]> {
         // The start of an output must not pass for all of it.
         let stdout = if is_whole { self.stdout } else { Spool::default() };
         let room = self.limits.json_bytes.saturating_sub(other_bytes) as u64;
+
         let mut streams = <[Stream; 2]>::default();
-        for ((stream, spool), share) in
-            streams.iter_mut().zip([stdout, self.stderr]).zip(INLINE_SHARES)
-        {
+        for (number, spool) in [stdout, self.stderr].into_iter().enumerate() {
             let mut content = spool.read_from(0);
             let size = spool.size();
-            if size > room * share / 1024 {
-                *stream =
-                    Stream::Attached(job.attach(content, size).await.map_err(io::Error::other)?);
-            } else if size > 0 {
+            streams[number] = if diverts(number, &spool) {
+                Stream::Passed { passed_bytes: size }
+            } else if size > room * INLINE_SHARES[number] / 1024 {
+                Stream::Attached(job.attach(content, size).await.map_err(io::Error::other)?)
+            } else {
                 let mut bytes = Vec::with_capacity(size as usize);
                 content.read_to_end(&mut bytes)?;
-                *stream = Stream::Inline(Text(bytes));
-            }
+                Stream::Inline(Text(bytes))
+            };
         }
         Ok(streams)
     }

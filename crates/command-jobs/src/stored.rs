@@ -161,13 +161,17 @@ pub struct Output {
     pub inputs_stamp: Option<u32>,
 }
 
-/// What a command has written to one stream. An older reader fails on an attachment, and so never
-/// takes it for empty.
+/// What a command has written to one stream. An older reader fails on a kind that it does not know,
+/// and so never takes it for empty.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Stream {
     Inline(#[serde(serialize_with = "serialize_compactly")] Text),
     Attached(Attachment),
+    /// It has gone to the printer of its run, through a [`Transit`](crate::origin::Transit).
+    Passed {
+        passed_bytes: u64,
+    },
 }
 
 /// Bytes that are a JSON string if they are UTF-8.
@@ -246,11 +250,18 @@ impl Parameters {
     }
 }
 
+impl Output {
+    pub(crate) fn has_passed_stream(&self) -> bool {
+        [&self.stdout, &self.stderr].iter().any(|stream| matches!(stream, Stream::Passed { .. }))
+    }
+}
+
 impl Stream {
     pub const fn size(&self) -> u64 {
         match self {
             Self::Inline(text) => text.0.len() as u64,
             Self::Attached(attachment) => attachment.size(),
+            Self::Passed { passed_bytes } => *passed_bytes,
         }
     }
 }

@@ -6,7 +6,7 @@ use althing_engine_api::backoff::Backoff;
 use althing_macros::compile_once;
 use futures_util::future::BoxFuture;
 
-use crate::observe::Failing;
+use crate::observe::{Failing, record_if_full};
 use crate::{Error, ErrorKind, clock};
 
 /// The first and the longest pause after a failed request.
@@ -70,6 +70,7 @@ pub(super) struct Failures {
 
 impl Failures {
     pub(super) fn may_retry(&mut self, error: &Error) -> bool {
+        record_if_full(error);
         if error.kind() != ErrorKind::Server {
             self.server_errors_since = None;
             return error.is_transient();

@@ -8,6 +8,7 @@ mod cutter;
 mod paths;
 mod returns;
 mod stamp;
+mod transit;
 mod window;
 
 use std::collections::HashSet;
@@ -27,6 +28,8 @@ pub(crate) use self::paths::way_to;
 pub(crate) use self::returns::Attempt;
 use self::returns::Returns;
 pub(crate) use self::stamp::Versions;
+pub(crate) use self::transit::Key;
+pub use self::transit::Transit;
 use crate::Invalid;
 use crate::history::Stale;
 use crate::host::Feed;
@@ -35,12 +38,13 @@ use crate::inputs::Inputs;
 use crate::link::tree::is_staging;
 use crate::pattern::Pattern;
 use crate::protocol::{Order, Setback};
-use crate::stored::{CommandJob, Description, FinishedCommand, Parameters, Text};
+use crate::stored::{CommandJob, Description, FinishedCommand, Output, Parameters, Text};
 use crate::template::Row;
 
 pub struct Origin {
     rules: Rules,
     pub(crate) returns: Returns,
+    pub transit: Transit,
     blocks: Option<Arc<Blocks>>,
     failure: watch::Sender<Option<String>>,
 }
@@ -56,6 +60,8 @@ pub struct Earlier {
     pub changed: Vec<Stale>,
     /// Those that could run again, and whose returned files are gone.
     pub missing: Vec<Stale>,
+    /// Whether a finished task has output that went only to the printer.
+    pub lacks_output: bool,
 }
 
 /// How the files of a task that is done differ from what it has left.
@@ -74,6 +80,7 @@ impl Origin {
         Ok(Arc::new(Self {
             rules: Rules::new(description)?,
             returns: Returns::new(name),
+            transit: Transit::default(),
             blocks: blocks.map(Arc::new),
             failure: watch::Sender::new(None),
         }))
@@ -97,6 +104,7 @@ impl Origin {
         while let Some(task) = results.try_next().await? {
             if self.blocks.is_some() && !(retries_failed && task.failure.is_some()) {
                 earlier.finished.insert(task.index);
+                earlier.lacks_output |= task.output.as_ref().is_some_and(Output::has_passed_stream);
             }
             let paths = self.returned_by(&task);
             self.returns.recall(task.index, &paths, retired.contains(task.index));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use althing::jobs::{Failed, Task};
 use althing_process::blocking;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::colleagues::Colleagues;
 use super::gate::Gate;
@@ -15,8 +15,10 @@ use super::retries::{Next, Retries};
 use super::{Assignment, Member, Remote, Submitter};
 use crate::history::stamp_of;
 use crate::host::{Executor, Placement};
+use crate::origin::Key;
 use crate::protocol::{Order, Plan, Ran, Setback, Verdict};
 use crate::recording::Recording;
+use crate::spool::Spool;
 use crate::stored::{CommandJob, Input, Output, Text};
 
 /// How long a machine that has given a task back claims none, so that another can take that task.
@@ -186,7 +188,11 @@ impl Dispatcher {
         }
 
         let name_bytes = output.matches.iter().map(Text::stored_size).sum();
-        match recording.store(&self.job, is_whole, name_bytes).await {
+        let diverts = |stream, spool: &Spool| {
+            let key = Key { index: task.index, token: output.token, stream };
+            self.submitter.as_ref().is_some_and(|it| it.origin.transit.divert(key, spool))
+        };
+        match recording.store(&self.job, is_whole, name_bytes, diverts).await {
             Ok(streams) => [output.stdout, output.stderr] = streams,
             Err(error) => failure = Some(format!("cannot store the output: {error}")),
         }
@@ -197,6 +203,12 @@ impl Dispatcher {
     }
 
     async fn wait_for_turn(&self, task: &Task<Input>) -> TaskResult<()> {
+        if let Some(submitter) = &self.submitter {
+            // The printer can wait for a task that has gone back, and that needs this slot.
+            let room = timeout(YIELD_TIME, submitter.origin.transit.room_for(task.index));
+            room.await.map_err(|_| Failed::release())?;
+        }
+
         let Some(delay) = self.site.plan().parameters.delay else { return Ok(()) };
         let start = {
             let mut next = self.next_start.lock();

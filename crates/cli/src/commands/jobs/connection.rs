@@ -1,43 +1,68 @@
 //! Chooses the engine of jobs. Without one, a file in the user's state folder holds them.
 
 use std::fs::DirBuilder;
+use std::future::pending;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use althing::Althing;
+use althing::jobs::Status;
 use althing::queue::Feature;
 use althing::resolver::{Need, Store};
 use althing_command_jobs::scratch::create_own_folder;
+use althing_command_jobs::sent;
+use althing_command_jobs::stored::{CommandJob, Description, Sent};
 use althing_os::disk::{Location, location};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use tokio::time::{sleep, timeout};
 
+use super::local_file::LocalFile;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::output::{printable, warn};
+use crate::runtime::blocking;
 
 /// Maximum wait for the engine when the process exits.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A disk can be full for a moment, until a temporary file goes.
+const FULL_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The engine of `run`, `work` and `jobs`.
 pub(super) struct Connection {
     pub(super) althing: Althing,
     pub(super) store: Store,
-    /// The default file, if it is in use.
-    file: Option<PathBuf>,
-    /// Whether this call has created that file.
+    pub(super) file: Option<LocalFile>,
+    /// Whether the user has named no engine.
+    is_default: bool,
+    /// Whether this call has created the default file.
     pub(super) is_new: bool,
     /// The options that another command needs to reach the same engine.
     options: String,
 }
 
 impl Connection {
+    /// It works on a full disk too, so that a job can be found and deleted.
     pub(super) async fn open(global: &GlobalArguments) -> Result<Self, Failure> {
-        Self::open_with(global, async |store| global.connect_to(store).await).await
+        let connect = async |store: &Store| {
+            LocalFile::of(store).inspect(LocalFile::make_room);
+            global.connect_to(store).await
+        };
+        Self::open_with(global, connect).await
     }
 
-    /// Like [`Self::open`], and waits while the server has no free connection.
+    /// Keeps the room that a deletion needs, because a run can fill the disk.
+    pub(super) async fn open_for_run(global: &GlobalArguments) -> Result<Self, Failure> {
+        let connection =
+            Self::open_with(global, async |store| global.connect_to(store).await).await?;
+        if let Some(file) = connection.file.clone() {
+            blocking(move || file.prepare()).await;
+        }
+        Ok(connection)
+    }
+
+    /// Waits while the server has no free connection.
     pub(super) async fn open_when_free(global: &GlobalArguments) -> Result<Self, Failure> {
         Self::open_with(global, async |store| global.connect_to_when_free(store).await).await
     }
@@ -47,7 +72,7 @@ impl Connection {
         connect: impl AsyncFnOnce(&Store) -> Result<Althing, Failure>,
     ) -> Result<Self, Failure> {
         let Some(store) = global.store.choose(Need::OwnEngine)? else {
-            return Self::open_default(global).await;
+            return Self::open_default(global, connect).await;
         };
         let store = global.store.secure(store)?;
         let althing = connect(&store).await.map_err(|failure| match failure.kind {
@@ -68,10 +93,14 @@ impl Connection {
             ));
         }
         let options = global.store.to_flags();
-        Ok(Self { althing, store, file: None, is_new: false, options })
+        let file = LocalFile::of(&store);
+        Ok(Self { althing, store, file, is_default: false, is_new: false, options })
     }
 
-    async fn open_default(global: &GlobalArguments) -> Result<Self, Failure> {
+    async fn open_default(
+        global: &GlobalArguments,
+        connect: impl AsyncFnOnce(&Store) -> Result<Althing, Failure>,
+    ) -> Result<Self, Failure> {
         const HINT: &str =
             "set XDG_STATE_HOME to a folder on a local disk that is not full, or pass --engine URL";
         let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
@@ -88,14 +117,16 @@ impl Connection {
         let path = file.as_os_str().as_encoded_bytes();
         let url = format!("sqlite:{}", percent_encode(path, NON_ALPHANUMERIC));
         let store = global.store.secure(Store::from_url(&url, "the default")?)?;
-        let althing = global.connect_to(&store).await;
+        let althing = connect(&store).await;
         let althing = althing.map_err(|failure| failure.hint(HINT))?;
-        Ok(Self { althing, store, file: Some(file), is_new, options: String::new() })
+        let file = Some(LocalFile { path: file });
+        Ok(Self { althing, store, file, is_default: true, is_new, options: String::new() })
     }
 
     /// Says where the jobs are and how to add machines, if the default file holds them.
     pub(super) fn default_note(&self) -> Option<String> {
-        let file = printable(self.file.as_ref()?.as_os_str().as_encoded_bytes());
+        let file = self.file.as_ref().filter(|_| self.is_default)?;
+        let file = printable(file.path.as_os_str().as_encoded_bytes());
         Some(format!(
             "jobs are kept in {file}, for this machine only\n\
              to add machines, pass `run -S HOST,HOST`, or share an engine with `althing work`: \
@@ -107,6 +138,52 @@ impl Connection {
         self.store.scheme() == "sqlite"
     }
 
+    /// Deletes a job, and the names of its sent files except those that are `still_sent`.
+    pub(super) async fn delete_job(
+        &self,
+        status: &Status,
+        still_sent: &[Sent],
+    ) -> Result<(), Failure> {
+        let job: CommandJob = self.althing.jobs(&status.name);
+        job.delete().await?;
+
+        let description = Description::of(status).unwrap_or_default();
+        let unused = description.sent.iter().filter(|it| !still_sent.contains(it));
+        sent::forget(&self.althing, &status.name, unused).await?;
+
+        if let Some(file) = self.file.clone() {
+            blocking(move || file.shrink()).await;
+        }
+        Ok(())
+    }
+
+    /// Awaits `work`, unless the store [is full](Self::is_full).
+    pub(super) async fn unless_full<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        tokio::select! {
+            result = work => result,
+            failure = self.is_full() => Err(failure),
+        }
+    }
+
+    /// Resolves when the disk of a local store stays full. The library would wait for room, which
+    /// suits a server that somebody else looks after.
+    pub(super) async fn is_full(&self) -> Failure {
+        let Some(file) = &self.file else { return pending().await };
+        loop {
+            althing::next_refusal_for_room().await;
+            sleep(FULL_PATIENCE).await;
+            if let Ok(error) = timeout(FULL_PATIENCE, althing::next_refusal_for_room()).await {
+                let delete = self.command("job delete NAME");
+                return Failure::new(Kind::Other, format!("the disk of {:?} is full", file.path))
+                    .cause(error.message())
+                    .hint(format!("make room, as with {delete}, and repeat the command"));
+            }
+        }
+    }
+
     /// Returns `althing ARGUMENTS` for this engine, in backticks.
     pub(super) fn command(&self, arguments: &str) -> String {
         format!("`althing {arguments}{}`", self.options)
@@ -114,7 +191,7 @@ impl Connection {
 
     /// Leaves the list of workers now, and not after a lease.
     pub(super) async fn close(&self) {
-        let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.althing.clone().close()).await;
+        let _ = timeout(CLOSE_TIMEOUT, self.althing.clone().close()).await;
     }
 }
 

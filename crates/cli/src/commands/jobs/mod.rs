@@ -3,6 +3,7 @@
 mod agent;
 mod connection;
 mod kubernetes;
+mod local_file;
 mod machine;
 mod offer;
 mod run;
@@ -14,7 +15,6 @@ use std::time::Duration;
 
 use althing::Althing;
 use althing::jobs::Status;
-use althing_command_jobs::sent;
 use althing_command_jobs::stored::{CommandJob, Description, Parameters, input_text};
 use althing_command_jobs::template::Label;
 use clap::{Args, Subcommand};
@@ -200,16 +200,14 @@ async fn cancel(global: &GlobalArguments, deletion: &Deletion) -> Result<(), Fai
 async fn delete(global: &GlobalArguments, deletion: &Deletion) -> Result<(), Failure> {
     global.store.name_at_exit();
     let name = &deletion.name;
-    let althing = Connection::open(global).await?.althing;
-    let job = althing.jobs(name);
+    let connection = Connection::open(global).await?;
+    let job = connection.althing.jobs(name);
     let status = limited(global, require(&job, name)).await?;
     if deletion.dry_run.is_on {
         let count = status.open + status.running + status.done + status.failed;
         return dry_run::print_count(global.format(), count, "task");
     }
-    job.delete().await?;
-    let description = Description::of(&status).unwrap_or_default();
-    sent::forget(&althing, name, &description.sent).await?;
+    connection.unless_full(connection.delete_job(&status, &[])).await?;
     output::confirm(global.format(), &format!("deleted the job `{name}`"));
     Ok(())
 }

@@ -15,7 +15,7 @@ use tokio::task::block_in_place;
 use super::identity::Identity;
 use super::pool_arguments::Machines;
 use super::stale::Staleness;
-use super::{RunArguments, command, lone_word};
+use super::{RunArguments, command, existing, lone_word};
 use crate::commands::jobs::connection::Connection;
 use crate::failure::Failure;
 use crate::output::{Format, note, warn};
@@ -121,18 +121,23 @@ impl Draft {
         self,
         connection: &Connection,
         arguments: &RunArguments,
-        identity: &Identity,
+        identity: &mut Identity,
     ) -> Result<(Setting, Line), Failure> {
         let demand = self.demand(arguments.is_resuming());
         let (mut setting, origin, lists) = self.open_origin(&identity.name)?;
         let job = connection.althing.jobs(&identity.name);
         let status = job.status().await?;
-        let status = status.filter(|it| !identity.replaces && Description::of(it).is_some());
+        let mut status = status.filter(|it| !identity.replaces && Description::of(it).is_some());
 
         let mut earlier = match status.is_some() && setting.description.needs_submitter() {
             true => origin.recall(&job, identity.retries_failed).await?,
             false => Earlier::default(),
         };
+        if let Some(found) = status.take_if(|_| earlier.lacks_output) {
+            identity.replaces = existing::starts_over(&found, identity, &setting.description)?;
+            earlier = Earlier::default();
+        }
+
         let mut history = match status.as_ref().filter(|_| lists.is_some()) {
             Some(status) => History::read(&job, status).await?,
             None => None,

@@ -51,15 +51,10 @@ pub(super) async fn prepare(
     };
     let exists = format!("the job `{}` exists ({})", status.name, counts_text(&status));
     let found = Description::of(&status).unwrap_or_default();
-    let forget = async |lost: &Description, kept: &Description| {
-        let unused = lost.sent.iter().filter(|it| !kept.sent.contains(it));
-        sent::forget(&connection.althing, &identity.name, unused).await
-    };
     if identity.replaces {
         note(format, &format!("{exists}; deleting it with its results"));
         note_store(format, &connection.store.to_string());
-        job.delete().await?;
-        return Ok(forget(&found, description).await.map(|()| None)?);
+        return connection.delete_job(&status, &description.sent).await.map(|()| None);
     }
     if found.command == description.command {
         description.shell.clone_from(&found.shell);
@@ -77,11 +72,34 @@ pub(super) async fn prepare(
         found => (found != description).then_some("it has other options for its inputs"),
     };
     if let Some(cause) = difference {
-        forget(description, &found).await?;
+        let unused = description.sent.iter().filter(|it| !found.sent.contains(it));
+        sent::forget(&connection.althing, &identity.name, unused).await?;
         return Err(Failure::usage(exists).cause(cause).hint(REPLACE_HINT));
     }
     announce(&status, identity, &exists, format);
     Ok(Some(status))
+}
+
+/// Returns whether the run replaces a job that has printed output without storing it. The reader of
+/// this run needs that output too, and only its commands can make it again.
+pub(super) fn starts_over(
+    status: &Status,
+    identity: &Identity,
+    description: &Description,
+) -> Result<bool, Failure> {
+    let found = Description::of(status).unwrap_or_default();
+    // `prepare` names the difference.
+    if found.checksum("") != description.checksum("") {
+        return Ok(false);
+    }
+
+    let cause = format!("the output of `{}` was too large to keep", status.name);
+    if identity.is_named() && status.phase == Phase::Finished {
+        let message = format!("the job `{}` exists ({})", status.name, counts_text(status));
+        return Err(Failure::usage(message).cause(cause).hint(REPLACE_HINT));
+    }
+    warn(&format!("{cause}, so all blocks run again"));
+    Ok(true)
 }
 
 /// Opens the failed tasks if the run retries them, and returns the job as it then is.

@@ -149,7 +149,8 @@ impl Follower<'_> {
         if task.failure.is_some() && self.announced.borrow().len() < EARLY_FAILURES_MAX {
             self.announced.borrow_mut().insert(task.index);
         }
-        let mut loaded = Loaded::new(&self.run.job, task).await?;
+        let passed = self.run.submitter.origin.transit.take(task.index, token);
+        let mut loaded = Loaded::with_passed(&self.run.job, task, passed).await?;
         (loaded.printed, loaded.is_announced) = (printed, is_announced);
         self.with_printer(move |to| to.print(&loaded)).await
     }

@@ -11,7 +11,6 @@ use althing::jobs::{Phase, Status, is_job_name};
 use althing_command_jobs::history::History;
 use althing_command_jobs::inputs::Preview;
 use althing_command_jobs::scratch::create_own_folder;
-use althing_command_jobs::sent;
 use althing_command_jobs::stored::{CommandJob, Description};
 use althing_process::signals::exit_code;
 use rustix::process::{Signal, geteuid};
@@ -106,9 +105,7 @@ impl Identity {
         let Some(status) = job.status().await?.filter(|it| is_delivered || !has_begun(it)) else {
             return Ok(());
         };
-        job.delete().await?;
-        let description = Description::of(&status).unwrap_or_default();
-        Ok(sent::forget(&connection.althing, &self.name, &description.sent).await?)
+        connection.delete_job(&status, &[]).await
     }
 }
 

@@ -43,6 +43,7 @@ use self::draft::{Draft, Line, Setting};
 use self::identity::Identity;
 use self::pool_arguments::Machines;
 use super::connection::Connection;
+use super::local_file::LocalFile;
 use super::offer::Offer;
 use super::show::{Folder, Printer, spool_failure, status_json};
 use crate::failure::Failure;
@@ -52,6 +53,9 @@ use crate::outcome::Outcome;
 use crate::output::{Format, note, print_json, warn};
 
 const REPLACE_HINT: &str = "use another name, or --replace to delete that job";
+const UNNAMED_OUTPUT_BYTES_MAX: u64 = 64 << 20;
+/// The output of blocks leaves the other three quarters of a local disk free.
+const OUTPUT_SHARE_OF_ROOM: u64 = 4;
 
 /// Runs `althing run`.
 pub(crate) async fn run(
@@ -71,9 +75,9 @@ pub(crate) async fn run(
         return dry_run::dry_run(inputs, &description.template(), machines.slots, &printer).await;
     }
 
-    let connection = Connection::open(global).await?;
-    let identity = Identity::find(&connection, arguments, &mut draft).await?;
-    let (setting, line) = draft.read_for(&connection, arguments, &identity).await?;
+    let connection = Connection::open_for_run(global).await?;
+    let mut identity = Identity::find(&connection, arguments, &mut draft).await?;
+    let (setting, line) = draft.read_for(&connection, arguments, &mut identity).await?;
     let gathered = printer.gathered.clone();
     let outcome = Box::pin(async {
         let _closing = scopeguard::guard(line.origin.clone(), |origin| origin.close());
@@ -153,8 +157,8 @@ impl<'a> Run<'a> {
         if has_guests && connection.default_note().is_none() {
             offer.note_if_local(format);
         }
-        let mut before =
-            existing::prepare(connection, arguments, identity, &mut description, format).await?;
+        let prepare = existing::prepare(connection, arguments, identity, &mut description, format);
+        let mut before = connection.unless_full(prepare).await?;
         let parameters = Parameters {
             began: Some(began),
             retired: line.staleness.retired.clone(),
@@ -166,6 +170,9 @@ impl<'a> Run<'a> {
             before = Some(existing::reopen(&althing.jobs(name), identity, status).await?);
         }
         origin.set_comparing(before.is_some());
+        if description.reads_blocks {
+            origin.transit.store_at_most(output_allowance(connection, identity));
+        }
         if description.files.is_some() {
             arguments.files.kept_note(name).inspect(|text| note(format, text));
         }
@@ -215,6 +222,7 @@ impl<'a> Run<'a> {
                 outcome = self.submit_and_follow(line, printer) => outcome,
                 failure = self.offer.failed() => Err(failure),
                 error = self.submitter.origin.failed() => Err(error.into()),
+                failure = self.connection.is_full() => Err(failure),
                 signal = signals.received() => {
                     self.say_what_goes_on();
                     Ok(Outcome::Exit(exit_code(signal)))
@@ -360,6 +368,13 @@ impl<'a> Run<'a> {
         }
         options
     }
+}
+
+/// Returns how much of the output of blocks the engine gets, so that a further run need not make it.
+fn output_allowance(connection: &Connection, identity: &Identity) -> u64 {
+    let wanted = if identity.is_named() { u64::MAX } else { UNNAMED_OUTPUT_BYTES_MAX };
+    let room = connection.file.as_ref().and_then(LocalFile::room);
+    room.map_or(wanted, |room| wanted.min(room / OUTPUT_SHARE_OF_ROOM))
 }
 
 impl RunArguments {

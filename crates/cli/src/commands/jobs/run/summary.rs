@@ -15,7 +15,7 @@ use crate::commands::jobs::retried;
 use crate::commands::jobs::show::counts_text;
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
-use crate::output::{eprint_line, note, printable_truncated};
+use crate::output::{eprint_line, note, printable_truncated, warn};
 
 /// The number of machines that are counted.
 const MACHINES_MAX: usize = 10_000;
@@ -56,6 +56,13 @@ impl Run<'_> {
     pub(super) fn conclude(&self, status: &Status, tally: &Tally) -> Result<Outcome, Failure> {
         tally.kept.warn();
         self.warn_of_held_back();
+        let is_kept = !self.submitter.origin.transit.is_used();
+        if !is_kept && self.identity.is_named() {
+            warn(&format!(
+                "`{}` has not kept its output, because the disk of the store has too little room",
+                status.name
+            ));
+        }
         if tally.has_failure && status.has_succeeded() {
             return Err(retried(&status.name));
         }
@@ -72,7 +79,7 @@ impl Run<'_> {
         let is_watched = self.arguments.output.bar || std::io::stderr().is_terminal();
         if !self.warn_if_nothing_ran(status, Some(tally)) && is_watched {
             note(self.format, &self.summary(status, tally));
-            if has_succeeded && self.identity.is_named() {
+            if has_succeeded && is_kept && self.identity.is_named() {
                 let results = command("results");
                 let delete = command("delete");
                 note(
@@ -96,6 +103,9 @@ impl Run<'_> {
         };
         Err(match status.failed {
             0 => failure,
+            _ if !is_kept => {
+                failure.hint(format!("{}, then this command with --replace", command("failed")))
+            }
             _ if !self.identity.is_named() => failure
                 .hint(format!("{}, then this command with --resume-failed", command("failed"))),
             _ => failure.hint(format!(
@@ -162,6 +172,12 @@ impl Run<'_> {
                 &format!(
                     "the commands here have {grace}s to clean up; interrupt again to kill them"
                 ),
+            );
+        }
+        if self.submitter.origin.transit.is_used() {
+            return note(
+                self.format,
+                "the output was too large to keep, so the same command starts over",
             );
         }
         let is_alone = !self.identity.is_named() && self.connection.is_file();

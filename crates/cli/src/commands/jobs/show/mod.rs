@@ -27,9 +27,9 @@ pub(super) use self::status::{counts_text, status_json};
 use crate::failure::{Failure, Kind};
 use crate::output::{Format, eprint_line, printable, remark};
 
-/// What stands for a failed task's output that is no longer stored.
-const EXPIRED_MARK: &[u8] =
-    b"[althing: this output is older than --retention, and no longer stored]\n";
+/// What stands for a failed task's output that is not stored.
+const GONE_MARK: &[u8] =
+    b"[althing: this output is older than --retention, or was too large to keep]\n";
 
 /// A result with all its output at hand.
 pub(super) struct Loaded {
@@ -45,34 +45,60 @@ pub(super) struct Loaded {
 impl Loaded {
     /// Fetches large output into temporary files, so that no part is printed if one is missing.
     pub(super) async fn new(job: &CommandJob, task: FinishedCommand) -> Result<Self, Failure> {
+        Self::with_passed(job, task, [None, None]).await
+    }
+
+    /// Like [`Self::new`], with the streams that this process has in place of the engine.
+    pub(super) async fn with_passed(
+        job: &CommandJob,
+        task: FinishedCommand,
+        passed: [Option<Spool>; 2],
+    ) -> Result<Self, Failure> {
         let mut streams = <[Spool; 2]>::default();
         let stored = task.output.iter().flat_map(|it| [&it.stdout, &it.stderr]);
-        for (spool, stream) in streams.iter_mut().zip(stored) {
-            let mut parts = match stream {
-                Stream::Inline(text) => {
-                    spool.append(&text.0).map_err(spool_failure)?;
-                    continue;
-                }
-                Stream::Attached(attachment) => job.read_attachment(*attachment),
+
+        for ((spool, stream), passed) in streams.iter_mut().zip(stored).zip(passed) {
+            let found = if passed.is_some() { passed } else { fetch(job, stream).await? };
+            *spool = match found {
+                Some(found) => found,
+                None if task.failure.is_some() => spool_of(GONE_MARK)?,
+                None => return Err(gone_failure(task.index + 1, stream)),
             };
-            loop {
-                match parts.try_next().await {
-                    Ok(Some(part)) => spool.append(&part).map_err(spool_failure)?,
-                    Ok(None) => break,
-                    Err(error) if error.kind() != ErrorKind::Aborted => return Err(error.into()),
-                    Err(_) if task.failure.is_some() => {
-                        *spool = Spool::default();
-                        break spool.append(EXPIRED_MARK).map_err(spool_failure)?;
-                    }
-                    Err(_) => {
-                        let message = format!("the output of task {} has expired", task.index + 1);
-                        return Err(Failure::new(Kind::Other, message).hint(super::EXPIRED_HINT));
-                    }
-                }
-            }
         }
         Ok(Self { task, streams, printed: [0; 2], is_announced: false })
     }
+}
+
+/// Returns `None` if the engine does not have the output.
+async fn fetch(job: &CommandJob, stream: &Stream) -> Result<Option<Spool>, Failure> {
+    let mut parts = match stream {
+        Stream::Inline(text) => return spool_of(&text.0).map(Some),
+        Stream::Attached(attachment) => job.read_attachment(*attachment),
+        Stream::Passed { .. } => return Ok(None),
+    };
+
+    let spool = Spool::default();
+    loop {
+        match parts.try_next().await {
+            Ok(Some(part)) => spool.append(&part).map_err(spool_failure)?,
+            Ok(None) => return Ok(Some(spool)),
+            Err(error) if error.kind() == ErrorKind::Aborted => return Ok(None),
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+fn spool_of(bytes: &[u8]) -> Result<Spool, Failure> {
+    let spool = Spool::default();
+    spool.append(bytes).map(|()| spool).map_err(spool_failure)
+}
+
+fn gone_failure(number: u64, stream: &Stream) -> Failure {
+    let (fate, hint) = match stream {
+        Stream::Passed { .. } => ("was too large to keep", "--replace runs all blocks again"),
+        _ => ("has expired", super::EXPIRED_HINT),
+    };
+    Failure::new(Kind::Other, format!("the output of task {number} {fate}")).hint(hint)
 }
 
 pub(super) fn spool_failure(error: io::Error) -> Failure {
@@ -248,16 +274,20 @@ fn copy(content: impl Read, tag: &[u8], out: &mut impl io::Write) -> io::Result<
         if chunk.is_empty() {
             return Ok(ends_line);
         }
-        let mut text = Vec::with_capacity(chunk.len());
-        for line in chunk.split_inclusive(|byte| *byte == b'\n' && !tag.is_empty()) {
-            text.extend(if ends_line { tag } else { b"" });
-            text.extend(line);
-            ends_line = line.ends_with(b"\n");
+        match tag {
+            [] => out.write_all(chunk)?,
+            _ => out.write_all(&with_tags(chunk, tag, ends_line))?,
         }
-        out.write_all(&text)?;
+
+        ends_line = chunk.ends_with(b"\n");
         let count = chunk.len();
         content.consume(count);
     }
+}
+
+fn with_tags(chunk: &[u8], tag: &[u8], starts_line: bool) -> Vec<u8> {
+    let lines = Vec::from_iter(chunk.split_inclusive(|byte| *byte == b'\n'));
+    [if starts_line { tag } else { b"" }, &lines.join(tag)].concat()
 }
 
 /// A closed pipe, as with `head`, is not an error.
