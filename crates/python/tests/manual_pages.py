@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 _BLOCK = re.compile(
     r'(?ms)^((?:<!-- [^\n]* -->\n+)*)```(\w*)(?: title="([^"]*)")?[^\n]*\n(.*?)^```$'
 )
+KEYS = ("^C", "^\\")
+"""The keys that interrupt and that crash a command."""
 
 
 @dataclass
@@ -22,7 +24,7 @@ class Exchange:
 
     terminal: str
     typed: str | None
-    """A command, `^C`, or `None` for more output of the running command."""
+    """A command, one of `KEYS`, or `None` for more output of the running command."""
     remarks: list[str]
     output: list[str] = field(default_factory=list)
     ends: bool = True
@@ -46,7 +48,7 @@ def steps(page: str) -> list[SavedFile | Exchange]:
             found += [SavedFile(title, text)] if title else []
             continue
         for exchange in _exchanges(title or "Terminal 1", text, remarks(comments)):
-            if exchange.typed in (None, "^C"):
+            if exchange.typed in (None, *KEYS):
                 latest[exchange.terminal].ends = False
             latest[exchange.terminal] = exchange
             found.append(exchange)
@@ -56,7 +58,7 @@ def steps(page: str) -> list[SavedFile | Exchange]:
 def _exchanges(terminal: str, text: str, remarks: list[str]) -> list[Exchange]:
     found: list[Exchange] = []
     for line in text.replace("\\\n", "").splitlines():
-        if line.startswith("$ ") or line == "^C":
+        if line.startswith("$ ") or line in KEYS:
             found.append(Exchange(terminal, line.removeprefix("$ "), remarks))
         elif found:
             found[-1].output.append(line)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pexpect
 
-from manual_pages import Exchange
+from manual_pages import KEYS, Exchange
 
 _PROMPT = "<prompt>"
 _CONTROLS = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|\r")
@@ -34,8 +34,8 @@ class Terminal:
         """Types, and fails unless the terminal shows the page's lines in time."""
         deadline = time.monotonic() + seconds
         while True:
-            if exchange.typed == "^C":
-                self._shell.sendintr()
+            if exchange.typed in KEYS:
+                self._shell.sendcontrol(exchange.typed[1])
             elif exchange.typed:
                 self._shell.sendline(exchange.typed)
             if self._shows(exchange, deadline):

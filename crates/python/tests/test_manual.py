@@ -98,6 +98,10 @@ def _follow(text: str, home: Path) -> None:
             variables |= _prepare_cargo(folder)
             # A link would have a new path in each run, and Cargo would build the library again.
             real["../althing"] = str(REPOSITORY)
+        if "a clone" in remarks(text, "needs "):
+            for licence in REPOSITORY.glob("LICENSE-*"):
+                shutil.copy(licence, folder)
+            real |= dict.fromkeys(["cargo run --", "cargo run -q --"], "althing")
         terminals: dict[str, Terminal] = {}
         for step in steps(text):
             if isinstance(step, SavedFile):
@@ -132,7 +136,7 @@ def _variables(page: str, home: Path, stack: ExitStack) -> dict[str, str]:
             endpoints = stack.enter_context(servers.cluster(home)).removeprefix("etcd://")
             variables |= dict.fromkeys(["ALTHING_ENDPOINTS", "ETCDCTL_ENDPOINTS"], endpoints)
             variables["ALTHING"] = f"http://{endpoints.split(',')[0]}"
-        else:
+        elif need != "a clone":
             folders.append(servers.folder_of(need.partition(":")[0]))
     return variables | {"PATH": ":".join([*map(str, folders), os.defpath])}
 

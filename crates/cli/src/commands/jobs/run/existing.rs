@@ -121,7 +121,11 @@ fn announce(status: &Status, identity: &Identity, exists: &str, format: Format) 
     }
 
     let counts = counts_text(status);
-    let text = format!("this line continues its earlier run ({counts}); --replace runs all again");
+    let mut text =
+        format!("this line continues its earlier run ({counts}); --replace runs all again");
+    if status.running > 0 {
+        text += "\nthe tasks that were running start again when their leases have expired";
+    }
     // A crontab has --quiet, and one input that always fails would stop the others in silence.
     match status.phase == Phase::Finished && status.done > 0 {
         true => eprint_line(format!("warning: {text}")),
