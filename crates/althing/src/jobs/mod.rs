@@ -20,6 +20,7 @@
 
 mod amend;
 mod attachment;
+mod crashes;
 mod options;
 mod record;
 mod results;
@@ -40,6 +41,8 @@ use serde::de::DeserializeOwned;
 use tokio::io::AsyncRead;
 
 pub use attachment::{Attachment, Limits};
+#[doc(hidden)]
+pub use crashes::Crashes;
 pub use options::{Halt, HaltOn, Options, Threshold};
 #[doc(hidden)]
 pub use record::is_job_name;

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::queue::{Message, Record, State};
-use crate::work::Interrupt;
+use crate::work::{Ending, Interrupt};
 use crate::{Error, ErrorKind, Token};
 
 /// One input that a worker holds.
@@ -42,6 +42,12 @@ impl<I> Task<I> {
                 _ = is_stopping.wait_for(|it| *it) => {}
             }
         }
+    }
+
+    /// Returns whether the loss of its lease is why it [stops](Self::stopping).
+    #[doc(hidden)]
+    pub fn has_lost_lease(&self) -> bool {
+        self.interrupt.ending() == Some(Ending::Lost)
     }
 }
 

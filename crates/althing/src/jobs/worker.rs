@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use super::record::{Control, Record, Store};
 use super::task::{Next, decode, index_of};
-use super::{Failed, Slots, Task};
+use super::{Crashes, Failed, Slots, Task};
 use crate::queue::retry::{Denials, persist};
 use crate::queue::{Consumer, Delivery, Settled};
 use crate::work::roster::{Membership, Source};
@@ -32,6 +32,8 @@ use crate::{Error, ErrorKind, Guard};
 
 /// The number of workers that a task may kill before it fails.
 const ATTEMPTS_MAX: u32 = 3;
+/// What the engine allows a worker that counts by itself.
+const UNCOUNTED_ATTEMPTS_MAX: u32 = 1_000_000;
 /// The first and the longest interval at which a worker reads the state of its job.
 const CHECK_INTERVAL: (Duration, Duration) =
     (Duration::from_millis(20), Duration::from_millis(500));
@@ -56,6 +58,7 @@ pub struct Worker<I, O> {
     worker: work::Worker,
     id: Option<u32>,
     gate: Option<Arc<dyn Gate>>,
+    crashes: Option<Arc<Crashes>>,
     types: PhantomData<fn(I) -> O>,
 }
 
@@ -69,7 +72,7 @@ pub trait Gate: std::fmt::Debug + Send + Sync {
 impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker<I, O> {
     pub(super) fn new(store: Store) -> Self {
         let worker = work::Worker::new(1).grace(Duration::ZERO);
-        Self { store, worker, id: None, gate: None, types: PhantomData }
+        Self { store, worker, id: None, gate: None, crashes: None, types: PhantomData }
     }
 
     /// Takes the slots, the name, the stop and its times from `worker`, which others can share.
@@ -97,6 +100,12 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
     #[doc(hidden)]
     pub fn gate(self, gate: Arc<dyn Gate>) -> Self {
         Self { gate: Some(gate), ..self }
+    }
+
+    /// Fails a task only for the `crashes` that it reports, and never for lost leases.
+    #[doc(hidden)]
+    pub fn counting(self, crashes: Option<Arc<Crashes>>) -> Self {
+        Self { crashes, ..self }
     }
 
     /// Sets how long tasks may clean up after [`Task::stopping`] before they are cancelled. The
@@ -209,9 +218,11 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
             }
             backoff.pause().await;
         };
+        let crashes = self.crashes.clone();
+        let attempts = if crashes.is_some() { UNCOUNTED_ATTEMPTS_MAX } else { ATTEMPTS_MAX };
         let mut consumers = Vec::new();
         for queue in self.store.queues(&record) {
-            let builder = queue.consumer().lease(record.settings.lease).attempts(ATTEMPTS_MAX);
+            let builder = queue.consumer().lease(record.settings.lease).attempts(attempts);
             let builder = builder.retention(record.settings.retention).for_job(LINGER);
             consumers.push(persist(|| builder.clone().start()).await?);
         }
@@ -220,8 +231,8 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
         let store = self.store.clone();
         let listed = Source { id: Some(record.id), ..Source::new("job", store.name().to_owned()) };
         let run = Run::new(&self.worker, listed);
-        let job =
-            Arc::new(Shared { store, record, control, refusal: watch::Sender::new(None), run });
+        let refusal = watch::Sender::new(None);
+        let job = Arc::new(Shared { store, record, control, refusal, run, crashes });
         Ok(Some(JobSource { job, consumers, owned, gate: self.gate.clone() }))
     }
 }
@@ -272,6 +283,7 @@ struct Shared {
     /// Why a task was handed back.
     refusal: watch::Sender<Option<String>>,
     run: Arc<Run>,
+    crashes: Option<Arc<Crashes>>,
 }
 
 impl JobSource {
@@ -369,7 +381,7 @@ impl JobSource {
             };
             let Some(mut delivery) = denials.outlast(delivery).await? else { continue };
             delivery.release_on_drop();
-            wanted = if delivery.is_last_attempt() { slots.count } else { 1 };
+            wanted = if self.job.is_last_attempt(&delivery) { slots.count } else { 1 };
             let permit = match reserved {
                 Some(mut all) => all.split(wanted as usize),
                 None => slots.take(wanted).await,
@@ -460,7 +472,7 @@ impl Shared {
             }
             Err(Failed { next: Next::Release, .. }) => delivery.release().detach(),
             Err(Failed { reason, next: Next::Crash, .. }) => {
-                delivery.retry_after(Duration::ZERO, reason).detach()
+                self.count_crash(delivery, reason).detach()
             }
             result => tokio::select! {
                 biased;
@@ -471,10 +483,30 @@ impl Shared {
         Ok(())
     }
 
+    fn is_last_attempt(&self, delivery: &Delivery) -> bool {
+        match &self.crashes {
+            Some(crashes) => crashes.of(index_of(delivery.message())) + 1 >= ATTEMPTS_MAX,
+            None => delivery.is_last_attempt(),
+        }
+    }
+
+    fn count_crash(&self, delivery: Delivery, reason: String) -> Settled {
+        let index = index_of(delivery.message());
+        match &self.crashes {
+            Some(crashes) if self.is_last_attempt(&delivery) => {
+                crashes.forget(index);
+                return delivery.reject(reason);
+            }
+            Some(crashes) => crashes.add(index),
+            None => {}
+        }
+        delivery.retry_after(Duration::ZERO, reason)
+    }
+
     /// Stores a result, and waits for that if the next task depends on it.
     async fn finish<O: Serialize>(&self, delivery: Delivery, result: Result<O, Failed<O>>) {
         let halt = self.record.settings.halt.filter(|halt| halt.counts(result.is_err()));
-        let must_be_stored = halt.is_some() || delivery.is_last_attempt();
+        let must_be_stored = halt.is_some() || self.is_last_attempt(&delivery);
         let (settled, bytes) = store_result(delivery, result);
         if !must_be_stored && bytes <= DETACHED_BYTES_MAX {
             return settled.detach();

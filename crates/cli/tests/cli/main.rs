@@ -26,6 +26,7 @@ mod gossip;
 mod grammar;
 mod identity;
 mod import;
+mod job_bulk;
 mod job_data;
 mod job_history;
 mod job_placement;

@@ -8,7 +8,7 @@ gzip -k local/*
 
 # The tasks after the eighth wait for a file that all hosts see.
 zip() {
-    exec althing run zip -S h1,h2,h3,h4 -j2 --lease 5s --trc {}.gz -- \
+    exec althing run zip -S h1,h2,h3,h4 -j2 --lease 5s --reconnect 1s --trc {}.gz -- \
         'until [ {#} -le 8 ] || [ -e /srv/go ]; do sleep 0.2; done; gzip -k {}; echo {}' ::: in/*
 }
 works() { on "$1" pgrep -f /srv/go >/dev/null; }
@@ -52,7 +52,7 @@ start_hosts 1
 install_althing 1
 seq 200000 >numbers
 hold='touch /tmp/$ALTHING_JOB; until [ {#} -le 2 ] || [ -e /srv/again ]; do sleep 0.2; done'
-hosts='-S 8/h1,8/h2,8/h3,8/h4 --lease 5s'
+hosts='-S 8/h1,8/h2,8/h3,8/h4 --lease 5s --reconnect 1s'
 count() { exec althing run count $hosts -j1 --pipepart -a numbers --block 100k --reduce cksum -- "$hold; cat"; }
 sweep() { exec althing run sweep $hosts --cores 4 -- "$hold; echo {}" ::: {1..12}; }
 count 2>log &

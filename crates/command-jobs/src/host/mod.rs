@@ -5,6 +5,7 @@ mod admission;
 pub(crate) mod agent;
 mod common;
 mod delivery;
+mod door;
 mod executor;
 pub(crate) mod feed;
 mod made;
@@ -14,20 +15,25 @@ mod workspace;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use althing::work::Worker;
 use althing_macros::compile_once;
 use althing_process::Runner;
 
+pub use self::door::attach;
 pub(crate) use self::executor::{Executor, Placement};
 pub(crate) use self::feed::Feed;
 pub(crate) use self::tasks::Tasks;
-use crate::link::Link;
+use crate::link::{Link, Mode, standard_streams};
 use crate::resources::Declared;
 use crate::sent::FileSettings;
 
-/// The only argument of a process that calls [`Host::serve_standard_streams`].
+/// The argument of a process that calls [`Host::serve_standard_streams`]. With a name and a number of
+/// milliseconds after it, that calls [`Host::serve_session`].
 pub const AGENT_FLAG: &str = "--run-tasks-from-input";
+/// The argument of a process that calls [`attach`], before the name.
+pub const ATTACH_FLAG: &str = "--attach-to-tasks";
 /// The only argument of a process that prints [`AGENT_VERSION`].
 pub const AGENT_VERSION_FLAG: &str = "--agent-version";
 pub const AGENT_VERSION: &str = crate::protocol::VERSION;
@@ -66,6 +72,16 @@ impl Host {
     pub async fn serve_standard_streams(self: &Arc<Self>) -> io::Result<()> {
         let link = Link::over_standard_streams()?;
         agent::serve(self, link, agent::Slots::OfSubmitter).await;
+        Ok(())
+    }
+
+    /// Like [`Self::serve_standard_streams`], and gives a submitter that falls silent the `grace` time
+    /// to [`attach`] to `name`.
+    #[compile_once]
+    pub async fn serve_session(self: &Arc<Self>, name: &str, grace: Duration) -> io::Result<()> {
+        let (link, session) = Link::resumable(Mode::Server);
+        let connect = door::keep_connected(session, standard_streams()?, name, grace);
+        tokio::join!(agent::serve(self, link, agent::Slots::OfSubmitter), connect);
         Ok(())
     }
 

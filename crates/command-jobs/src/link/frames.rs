@@ -7,25 +7,24 @@ use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::io::{
     AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, DuplexStream, split,
 };
 use tokio::time::timeout;
 
-use super::End;
+use super::{End, State};
 
 pub(super) const BYTES_MAX: usize = 64 << 10;
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn carry(
     plain: DuplexStream,
     connection: impl AsyncRead + AsyncWrite,
-    silence: &Mutex<Duration>,
+    state: &State,
 ) -> End {
     let (outgoing, incoming) = split(plain);
     let (reader, writer) = split(connection);
-    let Err(error) = tokio::try_join!(send(outgoing, writer), receive(reader, incoming, silence));
+    let Err(error) = tokio::try_join!(send(outgoing, writer), receive(reader, incoming, state));
     if error.kind() == io::ErrorKind::TimedOut { End::Silent } else { End::Closed }
 }
 
@@ -51,18 +50,27 @@ async fn send(
 async fn receive(
     from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    silence: &Mutex<Duration>,
+    state: &State,
 ) -> io::Result<Infallible> {
     let mut from = BufReader::with_capacity(2 * BYTES_MAX, from);
     let mut buffer = vec![0; BYTES_MAX + 1];
     loop {
-        let limit = *silence.lock();
+        let limit = state.silence();
         let count = timeout(limit, from.read_u32()).await?? as usize;
         let frame = buffer.get_mut(..=count).ok_or(io::ErrorKind::InvalidData)?;
-        // A slow network is not a silent one.
-        for part in frame.chunks_mut(BYTES_MAX / 4) {
-            timeout(limit, from.read_exact(part)).await??;
-        }
+        read_slowly(&mut from, frame, limit).await?;
         to.write_all(frame.strip_suffix(b"\n").ok_or(io::ErrorKind::InvalidData)?).await?;
     }
+}
+
+/// Fills `frame` in parts with a time `limit` each, because a slow network is not a silent one.
+pub(super) async fn read_slowly(
+    from: &mut (impl AsyncRead + Unpin),
+    frame: &mut [u8],
+    limit: Duration,
+) -> io::Result<()> {
+    for part in frame.chunks_mut(BYTES_MAX / 4) {
+        timeout(limit, from.read_exact(part)).await??;
+    }
+    Ok(())
 }

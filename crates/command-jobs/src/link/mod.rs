@@ -1,23 +1,28 @@
 //! Many streams over one connection, such as the standard streams of `ssh`.
 
 mod frames;
+mod session;
 pub(crate) mod tree;
 pub(crate) mod wire;
 
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::io;
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::fs::File;
-use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, Join};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt as _, TokioAsyncReadCompatExt as _};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 pub(crate) use yamux::Mode;
+
+pub(crate) use self::session::{Break, Session};
 
 /// The number of tasks that run over one link.
 pub(crate) const TASKS_MAX: u32 = 1024;
@@ -34,8 +39,17 @@ pub(crate) struct Link {
     openings: mpsc::Sender<oneshot::Sender<Stream>>,
     accepted: tokio::sync::Mutex<mpsc::Receiver<Stream>>,
     end: watch::Receiver<Option<End>>,
-    silence: Arc<Mutex<Duration>>,
+    state: Arc<State>,
+    is_resumable: bool,
     driver: AbortOnDropHandle<()>,
+}
+
+/// What a link shares with the carrier of its bytes.
+#[derive(Debug)]
+struct State {
+    silence: Mutex<Duration>,
+    is_cut: AtomicBool,
+    closed: CancellationToken,
 }
 
 /// How a link has ended.
@@ -50,20 +64,40 @@ impl Link {
         connection: impl AsyncRead + AsyncWrite + Send + 'static,
         mode: Mode,
     ) -> Self {
+        let (near, far) = tokio::io::duplex(2 * frames::BYTES_MAX);
+        let state = State::new();
+        let shared = state.clone();
+        Self::over(near, mode, state, async move { frames::carry(far, connection, &shared).await })
+    }
+
+    /// Returns a link that outlasts its connections, and the session that takes those.
+    pub(crate) fn resumable(mode: Mode) -> (Self, Session) {
+        let (near, far) = tokio::io::duplex(2 * frames::BYTES_MAX);
+        let state = State::new();
+        let session = Session::new(far, state.clone());
+        (Self { is_resumable: true, ..Self::over(near, mode, state, pending()) }, session)
+    }
+
+    fn over(
+        plain: DuplexStream,
+        mode: Mode,
+        state: Arc<State>,
+        carry: impl Future<Output = End> + Send + 'static,
+    ) -> Self {
         let (openings, wanted) = mpsc::channel(1);
         let (accepting, accepted) = mpsc::channel(STREAMS_MAX);
         let (ended, end) = watch::channel(None);
-        let silence = Arc::new(Mutex::new(SILENCE.1));
-        let limit = silence.clone();
+        let closing = state.closed.clone().drop_guard();
+
         let driver = AbortOnDropHandle::new(althing_spawn::task(async move {
-            let (near, far) = tokio::io::duplex(2 * frames::BYTES_MAX);
+            let _closing = closing;
             let end = tokio::select! {
-                end = frames::carry(far, connection, &limit) => end,
-                () = multiplex(near, mode, wanted, accepting) => End::Closed,
+                end = carry => end,
+                () = multiplex(plain, mode, wanted, accepting) => End::Closed,
             };
             ended.send_replace(Some(end));
         }));
-        Self { openings, accepted: accepted.into(), end, silence, driver }
+        Self { openings, accepted: accepted.into(), end, state, is_resumable: false, driver }
     }
 
     /// Returns both ends of a link within this process.
@@ -74,18 +108,25 @@ impl Link {
 
     /// Returns the far end of a link that `ssh` or `srun` carries.
     pub(crate) fn over_standard_streams() -> io::Result<Self> {
-        let input = File::from_std(io::stdin().as_fd().try_clone_to_owned()?.into());
-        let output = File::from_std(io::stdout().as_fd().try_clone_to_owned()?.into());
-        Ok(Self::new(tokio::io::join(input, output), Mode::Server))
+        Ok(Self::new(standard_streams()?, Mode::Server))
+    }
+
+    pub(crate) const fn is_resumable(&self) -> bool {
+        self.is_resumable
+    }
+
+    /// Returns whether it waits for a further connection.
+    pub(crate) fn is_cut(&self) -> bool {
+        self.state.is_cut.load(Ordering::Relaxed)
     }
 
     /// Sets how long the other side may send nothing.
     pub(crate) fn set_silence(&self, silence: Duration) {
-        *self.silence.lock() = silence.max(SILENCE.0);
+        *self.state.silence.lock() = silence.max(SILENCE.0);
     }
 
     pub(crate) fn silence(&self) -> Duration {
-        *self.silence.lock()
+        self.state.silence()
     }
 
     pub(crate) async fn open(&self) -> io::Result<Stream> {
@@ -110,6 +151,26 @@ impl Link {
     pub(crate) fn close(&self) {
         self.driver.abort();
     }
+}
+
+impl State {
+    fn new() -> Arc<Self> {
+        Arc::new(Self {
+            silence: Mutex::new(SILENCE.1),
+            is_cut: AtomicBool::new(false),
+            closed: CancellationToken::new(),
+        })
+    }
+
+    fn silence(&self) -> Duration {
+        *self.silence.lock()
+    }
+}
+
+pub(crate) fn standard_streams() -> io::Result<Join<File, File>> {
+    let input = File::from_std(io::stdin().as_fd().try_clone_to_owned()?.into());
+    let output = File::from_std(io::stdout().as_fd().try_clone_to_owned()?.into());
+    Ok(tokio::io::join(input, output))
 }
 
 async fn multiplex(

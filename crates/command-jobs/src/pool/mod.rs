@@ -10,6 +10,7 @@ mod sbatch;
 mod seats;
 mod shell;
 mod slurm;
+mod tether;
 mod work;
 
 use std::convert::Infallible;
@@ -28,6 +29,7 @@ use althing_text::format_duration;
 use futures_util::future::{LocalBoxFuture, OptionFuture, try_join_all};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, TryStreamExt as _};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -35,7 +37,8 @@ pub use self::login::{Login, Logins};
 pub use self::sbatch::Sbatch;
 pub use self::seats::Seats;
 use self::seats::State;
-use self::shell::Shell;
+use self::shell::{Agent, Connection, Shell};
+use self::tether::Tether;
 use self::work::Work;
 use crate::calls::Calls;
 use crate::link::{End, Link, Mode};
@@ -68,6 +71,8 @@ pub struct Pool<'a> {
     slots: SlotCount,
     warn: Warn,
     setup: Option<&'a str>,
+    /// How long the tasks of an ssh host outlast a silent connection.
+    grace: Duration,
     /// The number of tasks that the newest node of Slurm runs at once, or zero.
     latest_size: AtomicU32,
     stop: CancellationToken,
@@ -124,6 +129,7 @@ impl<'a> Pool<'a> {
             slots,
             warn,
             setup: None,
+            grace: Duration::ZERO,
             latest_size: AtomicU32::new(0),
             stop: CancellationToken::new(),
         }
@@ -133,6 +139,13 @@ impl<'a> Pool<'a> {
     #[must_use]
     pub const fn with_setup(mut self, setup: Option<&'a str>) -> Self {
         self.setup = setup;
+        self
+    }
+
+    /// Sets how long the tasks of an ssh host outlast a silent connection.
+    #[must_use]
+    pub const fn with_grace(mut self, grace: Duration) -> Self {
+        self.grace = grace;
         self
     }
 
@@ -150,6 +163,7 @@ impl<'a> Pool<'a> {
             slots: SlotCount::CORES,
             warn: calls.settings.warn,
             setup: None,
+            grace: Duration::ZERO,
             latest_size: AtomicU32::new(0),
             stop: CancellationToken::new(),
         }
@@ -232,26 +246,64 @@ impl<'a> Pool<'a> {
 
     /// Starts a process on a machine, and passes it tasks until it is `idle` for this long.
     async fn employ(&self, login: &Login, idle: Option<Duration>) -> Result<Ending, Error> {
-        let start = Shell::start(login, self.setup, self.work.agent());
-        let (shell, link) = match self.stop.run_until_cancelled(start).await {
+        // Slurm ends a step whose connection is gone, and the hosts of calls have no grace time.
+        let can_reconnect = !login.is_node && !self.grace.is_zero();
+        let tether = can_reconnect.then(|| Tether::new(login, self.setup, self.grace, self.warn));
+        let arguments = tether.as_ref().map(Tether::arguments);
+        let agent = arguments.as_deref().map_or(self.work.agent(), Agent::Own);
+
+        let start = Shell::start(login, self.setup, agent);
+        let started = match self.stop.run_until_cancelled(start).await {
             None => return Ok(Ending::Done),
             Some(Err(Ending::Unfit(reason))) => return Ok(self.dismiss(&login.name, reason)),
             Some(Err(ending)) => return Ok(ending),
             Some(Ok(started)) => started,
         };
-        let end = link.ended();
-        let ending = self.use_link(link, Some(login), idle, shell.has_crashed()).await?;
-        let last_words = match end.await {
-            End::Silent => {
-                Some(format!("the connection was silent for {}", format_duration(self.lease)))
-            }
-            End::Closed => shell.finish().await,
+
+        let (ending, last_words) = match tether {
+            Some(tether) => Box::pin(self.use_session(&tether, started, login)).await?,
+            None => Box::pin(self.use_connection(started, login, idle)).await?,
         };
         Ok(match ending {
             Ending::Lost(reason) => Ending::Lost(last_words.unwrap_or(reason)),
             Ending::Unreachable(reason) => Ending::Unreachable(last_words.unwrap_or(reason)),
             ending => ending,
         })
+    }
+
+    /// Also returns why the host has ended the link, if that is known.
+    async fn use_connection(
+        &self,
+        (shell, connection): (Shell, Connection),
+        login: &Login,
+        idle: Option<Duration>,
+    ) -> Result<(Ending, Option<String>), Error> {
+        let link = Link::new(connection, Mode::Client);
+        let end = link.ended();
+        let ending = self.use_link(link, Some(login), idle, shell.has_crashed()).await?;
+
+        let last_words = match end.await {
+            End::Silent => {
+                Some(format!("the connection was silent for {}", format_duration(self.lease)))
+            }
+            End::Closed => shell.finish().await,
+        };
+        Ok((ending, last_words))
+    }
+
+    /// Like [`Self::use_connection`], for a link that outlasts its first connection.
+    async fn use_session(
+        &self,
+        tether: &Tether<'_>,
+        first: (Shell, Connection),
+        login: &Login,
+    ) -> Result<(Ending, Option<String>), Error> {
+        let (link, session) = Link::resumable(Mode::Client);
+        let (crash, has_crashed) = oneshot::channel();
+        let work = self.use_link(link, Some(login), None, has_crashed.map(|told| told.is_ok()));
+
+        let (ending, last_words) = tokio::join!(work, tether.hold(session, first, crash));
+        Ok((ending?, last_words))
     }
 
     async fn welcome(&self, address: &Address) -> Result<(), Error> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Join};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -17,9 +17,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::program::Program;
 use super::{BROKEN, Ending, Login, slurm};
-use crate::host::{AGENT_FLAG, AGENT_VERSION, AGENT_VERSION_FLAG};
+use crate::host::{AGENT_VERSION, AGENT_VERSION_FLAG};
 use crate::link::wire::{CHUNK_BYTES, Source};
-use crate::link::{Link, Mode};
 
 /// The exit codes of `start.sh`.
 const CRASH_CODE: i32 = 70;
@@ -44,6 +43,17 @@ static UPLOADS: Semaphore = Semaphore::const_new(4);
 /// The local process of `ssh` or `srun`. Dropping it kills that.
 pub(super) struct Shell(Shared<BoxFuture<'static, Exit>>);
 
+/// The standard streams of the process on the other machine.
+pub(super) type Connection = Join<BufReader<ChildStdout>, ChildStdin>;
+
+#[derive(Clone, Copy)]
+pub(super) enum Agent<'a> {
+    /// This program, with arguments that need no quotes.
+    Own(&'a str),
+    /// Shell code that says `starting` itself.
+    Installed(&'a str),
+}
+
 #[derive(Clone, Default)]
 struct Exit {
     code: Option<i32>,
@@ -51,13 +61,12 @@ struct Exit {
 }
 
 impl Shell {
-    /// `setup` is shell code that runs first. `agent` is shell code that runs in place of this
-    /// program, and says `starting` itself.
+    /// `setup` is shell code that runs first.
     pub(super) async fn start(
         login: &Login,
         setup: Option<&str>,
-        agent: Option<&str>,
-    ) -> Result<(Self, Link), Ending> {
+        agent: Agent<'_>,
+    ) -> Result<(Self, Connection), Ending> {
         let program = &login.command[0];
         let mut command =
             if login.is_node { slurm::command(program) } else { Command::new(program) };
@@ -76,12 +85,12 @@ impl Shell {
                 set_up(code, &mut from, &mut to).await?;
             }
             match agent {
-                Some(code) => start_installed(code, &mut from, &mut to).await,
-                None => converse(login, &mut from, &mut to).await,
+                Agent::Installed(code) => start_installed(code, &mut from, &mut to).await,
+                Agent::Own(arguments) => converse(login, arguments, &mut from, &mut to).await,
             }
         };
         match start.await {
-            Ok(()) => Ok((shell, Link::new(tokio::io::join(from, to), Mode::Client))),
+            Ok(()) => Ok((shell, tokio::io::join(from, to))),
             Err(error) => {
                 drop(to);
                 Err(timeout(EXIT_TIMEOUT.0, shell.0).await.unwrap_or_default().explain(&error))
@@ -211,6 +220,7 @@ fn quote(text: &str) -> String {
 
 async fn converse(
     login: &Login,
+    arguments: &str,
     from: &mut BufReader<ChildStdout>,
     to: &mut ChildStdin,
 ) -> io::Result<()> {
@@ -218,7 +228,7 @@ async fn converse(
     let variables = [
         ("version", AGENT_VERSION),
         ("version_flag", AGENT_VERSION_FLAG),
-        ("agent_flag", AGENT_FLAG),
+        ("arguments", arguments),
         ("crash_code", &CRASH_CODE.to_string()),
         ("unfit_code", &UNFIT_CODE.to_string()),
         ("size", &program.size.to_string()),

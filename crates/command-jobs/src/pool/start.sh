@@ -12,7 +12,7 @@
         # The shell outlasts a stop, so that the commands get their time to clean up.
         trap : HUP INT TERM
         # At a lower level, the bash of each task takes itself for the login, and reads ~/.bashrc.
-        SHLVL=2 "$1" "$agent_flag"
+        SHLVL=2 "$1" $arguments
         [ $? -gt 100 ] && exit "$crash_code"
         exit 0
     }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use althing::Error;
 
+use super::shell::Agent;
 use crate::calls::{self, Calls};
+use crate::host::AGENT_FLAG;
 use crate::link::Link;
 use crate::protocol::{Plan, Ready, Setback};
 use crate::worker::{Assignment, Contact, Member, Remote, Site, Submitter};
@@ -22,11 +24,10 @@ pub(super) enum Briefed<'a> {
 }
 
 impl<'a> Work<'a> {
-    /// Returns the shell code that starts a host, unless that is this program.
-    pub(super) fn agent(self) -> Option<&'a str> {
+    pub(super) fn agent(self) -> Agent<'a> {
         match self {
-            Self::Commands(..) => None,
-            Self::Calls(calls) => Some(&calls.settings.agent),
+            Self::Commands(..) => Agent::Own(AGENT_FLAG),
+            Self::Calls(calls) => Agent::Installed(&calls.settings.agent),
         }
     }
 

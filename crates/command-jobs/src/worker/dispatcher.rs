@@ -1,22 +1,27 @@
 //! Takes one task from its claim to its result, wherever its command runs.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use althing::jobs::{Failed, Task};
 use althing_process::blocking;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::colleagues::Colleagues;
+use super::flights::Flight;
 use super::gate::Gate;
 use super::health::Health;
 use super::retries::{Next, Retries};
 use super::{Assignment, Member, Remote, Submitter};
 use crate::history::stamp_of;
 use crate::host::{Executor, Placement};
+use crate::link::Link;
 use crate::origin::Key;
-use crate::protocol::{Order, Plan, Ran, Setback, Verdict};
+use crate::protocol::{Order, Plan, Ran, Ready, Setback, Verdict};
 use crate::recording::Recording;
 use crate::spool::Spool;
 use crate::stored::{CommandJob, Input, Output, Text};
@@ -25,6 +30,8 @@ use crate::stored::{CommandJob, Input, Output, Text};
 const YIELD_TIME: Duration = Duration::from_secs(1);
 /// How long a task that waits for another machine is out of the way of the others.
 const DECLINED_DELAY: Duration = Duration::from_millis(250);
+/// A command whose task has lost its lease runs for this many more, in which the task comes back.
+const LEASES_OF_PATIENCE: u32 = 2;
 
 type TaskResult<T = Output> = Result<T, Failed<Output>>;
 
@@ -42,11 +49,29 @@ pub(super) struct Dispatcher {
     site: Site,
     submitter: Option<Submitter>,
     retries: Retries,
+    /// A host can run commands whose tasks the worker of another machine holds.
+    slots: Semaphore,
     /// The earliest start of the next command, for `--delay`.
     next_start: Mutex<Instant>,
 }
 
+/// A run of a command that has ended.
+pub(super) struct Landing {
+    verdict: Verdict,
+    recording: Recording,
+    /// The claim and the machine that have started it.
+    task: Task<Input>,
+    dispatcher: Arc<Dispatcher>,
+}
+
 impl Site {
+    fn link(&self) -> Option<&Link> {
+        match self {
+            Self::Here(_) => None,
+            Self::Linked(remote) => Some(&remote.contact.link),
+        }
+    }
+
     fn recording(&self) -> Recording {
         let folder = match self {
             Self::Here(executor) => executor.plan.parameters.scratch_folder(),
@@ -68,14 +93,15 @@ impl Dispatcher {
         member: &Arc<Member>,
         assignment: &Assignment,
         site: Site,
-        tasks_max: u32,
+        ready: &Ready,
     ) -> Arc<Self> {
         let colleagues = Arc::new(Colleagues::new(member, assignment));
         Arc::new(Self {
-            gate: Arc::new(Gate::new(tasks_max, Health::new(colleagues.clone(), assignment))),
+            gate: Arc::new(Gate::new(ready.tasks_max, Health::new(colleagues.clone(), assignment))),
             machine: member.name.clone(),
             job: assignment.job.clone(),
             retries: Retries::new(colleagues, site.plan()),
+            slots: Semaphore::new(ready.tasks_at_once() as usize),
             site,
             submitter: assignment.submitter.clone(),
             next_start: Mutex::new(Instant::now()),
@@ -85,24 +111,27 @@ impl Dispatcher {
     pub(super) async fn run(self: Arc<Self>, task: Task<Input>) -> TaskResult {
         let health = &self.gate.health;
         let mut history = self.retries.read(task.index).await;
-        if let Some(decline) = self.retries.decline(&history, health.is_failing()).await {
+        if self.find_flight(&task).is_none()
+            && let Some(decline) = self.retries.decline(&history, health.is_failing()).await
+        {
             if decline.is_idle {
                 self.gate.close_for(YIELD_TIME);
             }
             return Err(Failed::postpone(DECLINED_DELAY, "it has failed on this machine"));
         }
         loop {
-            self.wait_for_turn(&task).await?;
-            let recording = self.site.recording();
+            if self.find_flight(&task).is_none() {
+                self.wait_for_turn(&task).await?;
+            }
             let began = Instant::now();
-            let verdict =
-                health.watch(Box::pin(self.run_once(&task, history.lacked_room, &recording))).await;
+            let landing = health.watch(Box::pin(self.attempt(&task, history.lacked_room))).await?;
+            let Landing { verdict, recording, task: started, dispatcher } = landing;
             let is_final = matches!(verdict, Err(Setback::OfTask(_)));
             history.lacked_room = matches!(verdict, Err(Setback::NoRoom(_)));
             let ran = match verdict {
                 Ok(ran) => ran,
                 Err(setback) => {
-                    Ran { failure: Some(self.failure_for(setback).await?), ..Ran::default() }
+                    Ran { failure: Some(dispatcher.failure_for(setback).await?), ..Ran::default() }
                 }
             };
             match &ran.failure {
@@ -120,8 +149,49 @@ impl Dispatcher {
                 }
             }
             self.retries.forget(&history).await;
-            return self.store(&task, ran, recording).await;
+            return dispatcher.store(&started, ran, recording).await;
         }
+    }
+
+    /// Runs the command, unless it still runs from an earlier claim of this process.
+    async fn attempt(
+        self: &Arc<Self>,
+        task: &Task<Input>,
+        runs_alone: bool,
+    ) -> TaskResult<Landing> {
+        let Some(submitter) = &self.submitter else {
+            return Ok(self.clone().fly(task.clone(), runs_alone, task.stopping()).await);
+        };
+
+        let flight = match (self.find_flight(task), self.site.link()) {
+            (Some(flight), _) => flight,
+            (None, Some(link)) if link.is_resumable() => {
+                let stop = CancellationToken::new();
+                let run =
+                    self.clone().fly(task.clone(), runs_alone, stop.clone().cancelled_owned());
+                submitter.flights.add(task.index, Box::pin(run), stop)
+            }
+            (None, _) => {
+                return Ok(self.clone().fly(task.clone(), runs_alone, task.stopping()).await);
+            }
+        };
+        let patience = submitter.lease.saturating_mul(LEASES_OF_PATIENCE);
+        flight.follow(task, patience).await.ok_or_else(Failed::release)
+    }
+
+    fn find_flight(&self, task: &Task<Input>) -> Option<Arc<Flight>> {
+        self.submitter.as_ref()?.flights.find(task.index)
+    }
+
+    async fn fly(
+        self: Arc<Self>,
+        task: Task<Input>,
+        runs_alone: bool,
+        stop: impl Future<Output = ()>,
+    ) -> Landing {
+        let recording = self.site.recording();
+        let verdict = self.run_once(&task, runs_alone, &recording, stop).await;
+        Landing { verdict, recording, task, dispatcher: self }
     }
 
     async fn run_once(
@@ -129,6 +199,7 @@ impl Dispatcher {
         task: &Task<Input>,
         runs_alone: bool,
         recording: &Recording,
+        stop: impl Future<Output = ()>,
     ) -> Verdict {
         let mut order = Order {
             index: task.index,
@@ -148,9 +219,17 @@ impl Dispatcher {
             Site::Here(executor) => {
                 let admitted = executor.admission.admit(&order, None, task.stopping()).await?;
                 let placement = Placement { admitted: &admitted, folder: None, feed, recording };
-                executor.run(&order, placement, task.stopping()).await
+                executor.run(&order, placement, stop).await
             }
-            Site::Linked(remote) => remote.run(&order, feed, recording, task.stopping()).await,
+            Site::Linked(remote) if remote.contact.link.is_cut() => Err(Setback::Busy),
+            Site::Linked(remote) => {
+                let mut stop = pin!(stop);
+                let _slot = tokio::select! {
+                    slot = self.slots.acquire() => slot,
+                    () = &mut stop => return Err(Setback::Stopped),
+                };
+                remote.run(&order, feed, recording, stop).await
+            }
         }
     }
 

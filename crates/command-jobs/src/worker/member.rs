@@ -84,9 +84,10 @@ impl Member {
             self.warn(&status.name, text);
         }
         let _room = submitter.as_ref().map(|it| it.origin.read_ahead_for(ready.tasks_at_once()));
-        let dispatcher = Dispatcher::new(self, assignment, site, ready.tasks_max);
+        let dispatcher = Dispatcher::new(self, assignment, site, ready);
         let worker =
             job.worker().only(status.id).on(self.worker.clone()).gate(dispatcher.gate.clone());
+        let worker = worker.counting(submitter.as_ref().and_then(|it| it.crashes.clone()));
         // On the thread of the tasks, the end of one starts the next without a wake-up.
         let (alive, ended) = oneshot::channel::<()>();
         let work =

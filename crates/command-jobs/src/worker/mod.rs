@@ -3,6 +3,7 @@
 mod colleagues;
 mod contact;
 mod dispatcher;
+mod flights;
 mod gate;
 mod health;
 mod live;
@@ -15,7 +16,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing::jobs::Status;
+use althing::jobs::{Crashes, Status};
 use althing::share::Side;
 use althing::{Althing, Error, ErrorKind};
 use althing_macros::compile_once;
@@ -23,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::contact::{Contact, beside};
 pub(crate) use self::dispatcher::Site;
+pub use self::flights::Flights;
 pub use self::live::{Lines, Live};
 pub(crate) use self::member::Member;
 pub(crate) use self::remote::Remote;
@@ -65,6 +67,9 @@ pub struct Submitter {
     pub seats: Arc<Seats>,
     pub live: Option<Arc<Live>>,
     pub lease: Duration,
+    pub flights: Arc<Flights>,
+    /// Without it, the death of this process counts against the tasks that it holds.
+    pub crashes: Option<Arc<Crashes>>,
 }
 
 impl Assignment {

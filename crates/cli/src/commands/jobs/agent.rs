@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use althing_command_jobs::host::{AGENT_FLAG, AGENT_VERSION, AGENT_VERSION_FLAG};
+use althing_command_jobs::host::{
+    AGENT_FLAG, AGENT_VERSION, AGENT_VERSION_FLAG, ATTACH_FLAG, attach,
+};
 use clap::Parser;
 
 use super::machine::MachineArguments;
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
 use crate::output::print_line;
-use crate::runtime::block_on_all_cores;
+use crate::runtime::{block_on, block_on_all_cores};
 
 /// The settings that the machine's variables give to any worker.
 #[derive(Parser)]
@@ -23,6 +25,7 @@ pub(crate) fn run_if_agent() -> Option<Result<Outcome, Failure>> {
     let result = match std::env::args_os().nth(1)?.to_str()? {
         AGENT_VERSION_FLAG => print_line(AGENT_VERSION),
         AGENT_FLAG => block_on_all_cores(serve()),
+        ATTACH_FLAG => block_on(relay()),
         _ => return None,
     };
     Some(result.map(|()| Outcome::Done))
@@ -34,7 +37,21 @@ async fn serve() -> Result<(), Failure> {
         commands.stops.reach(1).await;
         commands.worker.stop();
     });
-    let served = host.serve_standard_streams().await;
+
+    let milliseconds = argument(3).and_then(|text| text.parse().ok());
+    let served = match argument(2).zip(milliseconds) {
+        Some((name, grace)) => host.serve_session(&name, Duration::from_millis(grace)).await,
+        None => host.serve_standard_streams().await,
+    };
     served
         .map_err(|error| Failure::new(Kind::Other, "cannot use the standard streams").cause(error))
+}
+
+async fn relay() -> Result<(), Failure> {
+    let attached = attach(&argument(2).unwrap_or_default()).await;
+    attached.map_err(|error| Failure::new(Kind::Other, "its worker has ended").cause(error))
+}
+
+fn argument(position: usize) -> Option<String> {
+    std::env::args_os().nth(position)?.into_string().ok()
 }

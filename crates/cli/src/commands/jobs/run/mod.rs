@@ -146,6 +146,7 @@ impl<'a> Run<'a> {
         let has_guests = !sources.starts_workers();
         sources.guests =
             (has_guests && description.needs_submitter()).then(|| machine.address.get());
+        let is_only_holder = !has_guests || description.needs_submitter() || connection.is_file();
         let may_wonder = identity.is_named() && (connection.is_new || io::stderr().is_terminal());
         if has_guests && (may_wonder || own.is_none()) {
             connection.default_note().inspect(|text| note(format, text));
@@ -202,6 +203,8 @@ impl<'a> Run<'a> {
                 seats: Arc::default(),
                 live: output.line_buffer.then(|| Arc::new(Live::new(output.keep_order))),
                 lease: arguments.lease,
+                flights: Arc::default(),
+                crashes: is_only_holder.then(Arc::default),
             },
             connection,
             offer,
@@ -310,6 +313,7 @@ impl<'a> Run<'a> {
         let slots = self.arguments.machine.slots_elsewhere();
         let pool = Pool::new(&self.connection.althing, (&assignment, &self.submitter), slots, warn);
         let pool = pool.with_setup(self.arguments.pool.setup.as_deref());
+        let pool = pool.with_grace(self.arguments.pool.reconnect);
         Ok(tokio::try_join!(here, pool.work(&self.sources, self.leave(Stage::Working)))
             .map(drop)?)
     }

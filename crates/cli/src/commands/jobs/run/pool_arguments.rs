@@ -32,6 +32,10 @@ pub(super) struct PoolArguments {
     /// get the variables that it exports
     #[arg(long, value_name = "COMMAND", requires = "machines")]
     pub(super) setup: Option<String>,
+    /// Time for which the tasks of a host outlast a cut link, or the sleep of this machine
+    #[arg(long, value_name = "TIME", default_value = "5m", requires = "hosts")]
+    #[arg(value_parser = duration::parse)]
+    pub(super) reconnect: Duration,
     /// Run the tasks on all nodes of this Slurm allocation; outside of one, submit workers
     #[arg(long)]
     slurm: bool,

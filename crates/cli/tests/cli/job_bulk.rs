@@ -1,0 +1,116 @@
+//! Large output of `althing run`, and the disk of its store.
+
+use althing_testbed::SmallDisk;
+
+use crate::support::Site;
+
+/// Eight blocks that print 10 MB each, and note that they have run.
+const FILTER: &str = "--quiet --pipe -N1 -- 'echo {#} >>ran; read n; yes $n | head -c 10000000'";
+const FILTERED: &str = "for n in {1..8}; do yes $n | head -c 10000000; done | cksum";
+
+/// A site whose default store is on a disk of 24 MiB.
+struct Cramped {
+    site: Site,
+    disk: SmallDisk,
+}
+
+impl Cramped {
+    fn new() -> Self {
+        Self { site: Site::new(), disk: SmallDisk::mount(24).expect("root mounts it") }
+    }
+
+    fn enter(&self, line: &str) -> (Option<i32>, String, String) {
+        let state = self.disk.path().display();
+        self.site.enter(&format!(
+            "set -o pipefail; unset ALTHING_ENGINE; export XDG_STATE_HOME={state}; {line}"
+        ))
+    }
+
+    fn store_bytes(&self) -> u64 {
+        self.disk.path().join("althing/jobs.db").metadata().expect("it exists").len()
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_filter_passes_more_than_the_disk_of_its_store_holds() {
+    let cramped = Cramped::new();
+    let expected = cramped.site.bash(FILTERED);
+    let unnamed = cramped.enter(&format!("seq 8 | althing run {FILTER} | cksum"));
+    assert_eq!(unnamed, (Some(0), expected.clone(), String::new()));
+
+    let named = format!("seq 8 | althing run j {FILTER} | cksum");
+    let (code, printed, said) = cramped.enter(&named);
+    assert!(code == Some(0) && printed == expected && said.contains("has not kept"), "{said}");
+    for (line, expected_code) in [("althing job results j", 1), (&named, 2)] {
+        let (code, _, said) = cramped.enter(line);
+        assert!(code == Some(expected_code) && said.contains("too large to keep"), "{said}");
+    }
+}
+
+#[test]
+fn a_filter_continues_with_the_output_that_it_has_kept_or_else_starts_over() {
+    for (bytes, runs_of_first) in [(1_000_000, 1), (40_000_000, 2)] {
+        let site = Site::new();
+        site.bash("seq 3 >in");
+        let script = format!(
+            "read n; echo $n >>ran; [ $n != 3 -o -e go ] || {{ until althing job list | grep -qw 2; \
+             do sleep 0.1; done; touch waits; sleep 99; }}; yes $n | head -c {bytes}"
+        );
+        let line = format!("althing run -j1 --pipe -N1 -- '{script}' <in >out");
+        site.interrupt(&line);
+
+        site.bash("touch go");
+        assert_eq!(site.enter(&line).0, Some(0));
+        site.bash(&format!("for n in 1 2 3; do yes $n | head -c {bytes}; done | cmp - out"));
+        assert_eq!(site.file("ran").matches('1').count(), runs_of_first);
+    }
+}
+
+#[test]
+fn output_that_nobody_reads_holds_the_tasks_back() {
+    let site = Site::new();
+    // The first task ends only when the others have come to a halt.
+    let first =
+        "until [ $(wc -l <ran) = \"$seen\" ]; do seen=$(wc -l <ran); sleep 3; done; cp ran early";
+    let script =
+        format!("echo >>ran; [ {{#}} != 1 ] || {{ {first}; }}; head -c 50000000 /dev/zero");
+    let (code, printed, said) =
+        site.enter(&format!("seq 16 | althing run -j2 --pipe -N1 -- '{script}' | wc -c"));
+
+    assert_eq!((code, printed.trim()), (Some(0), "800000000"), "{said}");
+    assert!(site.file("early").lines().count() < 10);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_full_store_ends_the_run_and_shrinks_when_its_job_is_deleted() {
+    let cramped = Cramped::new();
+    let hog = "althing run hog -- 'yes {} | head -c 300000' ::: {1..200} >/dev/null";
+    for _ in 0..2 {
+        let (code, _, said) = cramped.enter(hog);
+        assert!(code == Some(1) && said.contains("full"), "{said}");
+    }
+    assert!(cramped.store_bytes() > 4 << 20);
+
+    cramped.disk.fill();
+    let (code, _, said) = cramped.enter("althing job delete hog");
+    assert_eq!(code, Some(0), "{said}");
+    assert!(cramped.store_bytes() < 1 << 20);
+    assert_eq!(cramped.enter("althing run echo ::: a").1, "a\n");
+}
+
+#[test]
+fn only_a_file_without_other_tables_is_rebuilt() {
+    for (tables, is_rebuilt) in [("", true), ("CREATE TABLE orders (item)", false)] {
+        let site = Site::new();
+        let database = rusqlite::Connection::open(site.path("engine.db")).expect("it opens");
+        database.execute_batch(tables).expect("the statement is valid");
+        drop(database);
+
+        site.enter("althing run j -- 'yes {} | head -c 3000000' ::: a >/dev/null");
+        site.prints("job delete j");
+        let bytes = site.path("engine.db").metadata().expect("it exists").len();
+        assert_eq!(bytes < 1 << 20, is_rebuilt, "{bytes}");
+    }
+}

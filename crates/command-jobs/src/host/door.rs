@@ -1,0 +1,118 @@
+//! Lets a submitter whose connection has broken come back to the process that runs its tasks.
+//!
+//! A further login starts a process that only passes bytes between its standard streams and a
+//! socket of that one.
+
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use rustix::process::geteuid;
+use tokio::io::{AsyncRead, AsyncWrite, copy, split};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::{sleep, timeout};
+
+use crate::link::{Break, End, Session, standard_streams};
+
+/// A killed submitter closes its connection too. Its commands must end before their leases do, so
+/// the wait after a closed connection is this part of a lease.
+const CLOSED_PARTS_OF_LEASE: u32 = 3;
+const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
+
+/// Connects the standard streams to the session with this name. Fails if it has ended.
+#[althing_macros::compile_once]
+pub async fn attach(name: &str) -> io::Result<()> {
+    let socket = UnixStream::connect(path_of(name)).await?;
+    require_same_user(&socket)?;
+
+    let (mut from_agent, mut to_agent) = socket.into_split();
+    let (mut input, mut output) = split(standard_streams()?);
+    tokio::select! {
+        copied = copy(&mut input, &mut to_agent) => copied.map(drop),
+        copied = copy(&mut from_agent, &mut output) => copied.map(drop),
+    }
+}
+
+/// Carries `session` over the `first` connection and any later one. Returns when the link is closed,
+/// or has had no connection for the `grace` time.
+pub(super) async fn keep_connected(
+    mut session: Session,
+    first: impl AsyncRead + AsyncWrite,
+    name: &str,
+    grace: Duration,
+) {
+    let Ok(door) = Door::open(name) else {
+        return drop(session.carry(first).await);
+    };
+
+    let mut next = door.carry(&mut session, first, grace).await;
+    while let Some(connection) = next {
+        next = door.carry(&mut session, connection, grace).await;
+    }
+}
+
+struct Door {
+    listener: UnixListener,
+    path: PathBuf,
+}
+
+impl Door {
+    fn open(name: &str) -> io::Result<Self> {
+        let path = path_of(name);
+        Ok(Self { listener: UnixListener::bind(&path)?, path })
+    }
+
+    /// Returns the connection that follows this one.
+    async fn carry(
+        &self,
+        session: &mut Session,
+        connection: impl AsyncRead + AsyncWrite,
+        grace: Duration,
+    ) -> Option<UnixStream> {
+        // The submitter can notice a break sooner than this side.
+        let Break { end, .. } = tokio::select! {
+            carried = session.carry(connection) => carried.err()?,
+            next = self.accept() => return Some(next),
+        };
+
+        let wait = match end {
+            End::Silent => grace,
+            End::Closed => grace.min(session.silence() / CLOSED_PARTS_OF_LEASE),
+        };
+        tokio::select! {
+            next = timeout(wait, self.accept()) => next.ok(),
+            () = session.closed() => None,
+        }
+    }
+
+    async fn accept(&self) -> UnixStream {
+        loop {
+            match self.listener.accept().await {
+                Ok((socket, _)) if require_same_user(&socket).is_ok() => return socket,
+                Ok(_) => {}
+                // The tasks can have taken all file descriptors.
+                Err(_) => sleep(ACCEPT_PAUSE).await,
+            }
+        }
+    }
+}
+
+impl Drop for Door {
+    fn drop(&mut self) {
+        // On Linux there is no file.
+        let _ = std::fs::remove_file(&self.path);
+    }
+}
+
+/// An abstract socket of Linux needs no disk, and goes with its process.
+fn path_of(name: &str) -> PathBuf {
+    let start = if cfg!(target_os = "linux") { "\0" } else { "/tmp/" };
+    format!("{start}althing-link-{name}").into()
+}
+
+fn require_same_user(socket: &UnixStream) -> io::Result<()> {
+    match socket.peer_cred()?.uid() == geteuid().as_raw() {
+        true => Ok(()),
+        false => Err(io::ErrorKind::PermissionDenied.into()),
+    }
+}

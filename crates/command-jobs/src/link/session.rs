@@ -1,0 +1,275 @@
+//! Carries the bytes of a link over one connection after another, and loses or repeats none.
+//!
+//! A frame has a length, its number, the number of frames that its sender has received, and that
+//! many bytes. An empty frame is a heartbeat, and has no number of its own. Each side keeps a frame
+//! until the other has it, and sends the kept ones again at the start of a connection.
+
+use std::collections::VecDeque;
+use std::io::{self, Cursor};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use althing::clock;
+use tokio::io::{
+    AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, DuplexStream,
+    ReadHalf, WriteHalf, split,
+};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::frames::{BYTES_MAX, HEARTBEAT_INTERVAL, read_slowly};
+use super::{End, State};
+
+const HEADER_BYTES: usize = 20;
+/// The length that says that the link is closed, so that the other side waits for no further
+/// connection.
+const FAREWELL: u32 = u32::MAX;
+const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The size of the frames that a side keeps before it stops sending.
+const KEPT_BYTES_MAX: usize = 32 << 20;
+/// A side that only receives confirms after this many frames.
+const FRAMES_PER_RECEIPT: u64 = 16;
+
+/// The lower end of a [`Link`](super::Link). Dropping it closes that.
+pub(crate) struct Session {
+    outgoing: Outgoing,
+    incoming: Incoming,
+    counts: Counts,
+    state: Arc<State>,
+}
+
+/// How a connection has broken.
+pub(crate) struct Break {
+    pub(crate) end: End,
+    /// Whether the other side has sent anything over it.
+    pub(crate) was_answered: bool,
+}
+
+struct Outgoing {
+    plain: ReadHalf<DuplexStream>,
+    /// The frames that the other side may lack, and the number of the first.
+    kept: VecDeque<Vec<u8>>,
+    first: u64,
+    kept_bytes: usize,
+}
+
+struct Incoming {
+    plain: WriteHalf<DuplexStream>,
+    /// What the link has yet to read of the latest frame.
+    rest: Cursor<Vec<u8>>,
+    /// The time of the latest frame of this connection. It counts the sleep of the machine too.
+    heard_at: Option<Duration>,
+}
+
+/// What the receiving half tells the sending half.
+#[derive(Default)]
+struct Counts {
+    received: AtomicU64,
+    confirmed: AtomicU64,
+    wake: Notify,
+}
+
+impl Session {
+    pub(super) fn new(plain: DuplexStream, state: Arc<State>) -> Self {
+        let (from, to) = split(plain);
+        Self {
+            outgoing: Outgoing { plain: from, kept: VecDeque::new(), first: 0, kept_bytes: 0 },
+            incoming: Incoming { plain: to, rest: Cursor::default(), heard_at: None },
+            counts: Counts::default(),
+            state,
+        }
+    }
+
+    /// Uses a connection until either side closes the link. It can be cancelled.
+    pub(crate) async fn carry(
+        &mut self,
+        connection: impl AsyncRead + AsyncWrite,
+    ) -> Result<(), Break> {
+        let Self { outgoing, incoming, counts, state } = self;
+        let (reader, writer) = split(connection);
+        incoming.heard_at = None;
+
+        let stuck = async {
+            state.closed.cancelled().await;
+            sleep(FAREWELL_TIMEOUT).await;
+        };
+        let carried = tokio::select! {
+            biased;
+            received = incoming.receive(reader, counts, state) => received,
+            sent = outgoing.send(writer, counts) => sent,
+            () = stuck => Ok(()),
+        };
+        let Err(error) = carried else { return Ok(()) };
+
+        state.is_cut.store(true, Ordering::Relaxed);
+        let has_slept = incoming.heard_at.is_some_and(|time| clock::since(time) > state.silence());
+        let is_silent = has_slept || error.kind() == io::ErrorKind::TimedOut;
+        Err(Break {
+            end: if is_silent { End::Silent } else { End::Closed },
+            was_answered: incoming.heard_at.is_some(),
+        })
+    }
+
+    /// Resolves when this side has closed the link.
+    pub(crate) async fn closed(&self) {
+        self.state.closed.cancelled().await;
+    }
+
+    pub(crate) fn silence(&self) -> Duration {
+        self.state.silence()
+    }
+}
+
+impl Outgoing {
+    async fn send(&mut self, mut to: impl AsyncWrite + Unpin, counts: &Counts) -> io::Result<()> {
+        for frame in &self.kept {
+            to.write_all(frame).await?;
+        }
+
+        let mut buffer = vec![0; BYTES_MAX];
+        let mut count = 0;
+        loop {
+            let frame = self.frame(count as u32, &buffer[..count], counts);
+            if count == 0 {
+                to.write_all(&frame).await?;
+            } else {
+                self.kept_bytes += frame.len();
+                to.write_all(self.kept.push_back_mut(frame)).await?;
+            }
+            to.flush().await?;
+
+            self.forget_up_to(counts.confirmed.load(Ordering::Relaxed));
+            count = tokio::select! {
+                read = self.plain.read(&mut buffer), if self.kept_bytes < KEPT_BYTES_MAX => match read? {
+                    0 => break,
+                    count => count,
+                },
+                _ = timeout(HEARTBEAT_INTERVAL, counts.wake.notified()) => 0,
+            };
+        }
+
+        to.write_all(&self.frame(FAREWELL, &[], counts)).await?;
+        to.flush().await
+    }
+
+    fn frame(&self, length: u32, payload: &[u8], counts: &Counts) -> Vec<u8> {
+        let number = self.first + self.kept.len() as u64;
+        let received = counts.received.load(Ordering::Relaxed);
+        [&length.to_be_bytes()[..], &number.to_be_bytes(), &received.to_be_bytes(), payload]
+            .concat()
+    }
+
+    fn forget_up_to(&mut self, confirmed: u64) {
+        while self.first < confirmed
+            && let Some(frame) = self.kept.pop_front()
+        {
+            self.first += 1;
+            self.kept_bytes -= frame.len();
+        }
+    }
+}
+
+impl Incoming {
+    async fn receive(
+        &mut self,
+        from: impl AsyncRead + Unpin,
+        counts: &Counts,
+        state: &State,
+    ) -> io::Result<()> {
+        let mut from = BufReader::with_capacity(2 * (HEADER_BYTES + BYTES_MAX), from);
+        loop {
+            // After this side has closed the link, the sending half says farewell.
+            let _ = self.plain.write_all_buf(&mut self.rest).await;
+
+            let header = async {
+                io::Result::Ok((
+                    from.read_u32().await?,
+                    from.read_u64().await?,
+                    from.read_u64().await?,
+                ))
+            };
+            let (length, number, confirmed) = timeout(state.silence(), header).await??;
+            let expected = counts.received.load(Ordering::Relaxed);
+            if length == FAREWELL {
+                return Ok(());
+            }
+            if length as usize > BYTES_MAX || number > expected {
+                return Err(io::ErrorKind::InvalidData.into());
+            }
+
+            let mut payload = vec![0; length as usize];
+            read_slowly(&mut from, &mut payload, state.silence()).await?;
+            self.heard_at = Some(clock::now());
+            state.is_cut.store(false, Ordering::Relaxed);
+            counts.confirmed.fetch_max(confirmed, Ordering::Relaxed);
+
+            if length > 0 && number == expected {
+                self.rest = Cursor::new(payload);
+                counts.received.store(expected + 1, Ordering::Relaxed);
+                if expected.is_multiple_of(FRAMES_PER_RECEIPT) {
+                    counts.wake.notify_one();
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{copy, duplex};
+
+    use super::*;
+    use crate::link::{Link, Mode};
+
+    /// Connects both sessions until `bytes` have passed in one direction, and loses what is under way.
+    async fn connect(near: &mut Session, far: &mut Session, bytes: u64) -> bool {
+        let (near_end, near_wire) = duplex(5000);
+        let (far_end, far_wire) = duplex(5000);
+        let wire = async move {
+            let (from_near, mut to_near) = split(near_wire);
+            let (from_far, mut to_far) = split(far_wire);
+            let mut from_near = from_near.take(bytes);
+            let mut from_far = from_far.take(bytes);
+            tokio::select! {
+                _ = copy(&mut from_near, &mut to_far) => {}
+                _ = copy(&mut from_far, &mut to_near) => {}
+            }
+        };
+        let (near, far, ()) = tokio::join!(near.carry(near_end), far.carry(far_end), wire);
+        near.is_ok() && far.is_ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_byte_arrives_once_wherever_connections_break() {
+        let (client, mut near) = Link::resumable(Mode::Client);
+        let (server, mut far) = Link::resumable(Mode::Server);
+        let data = Vec::from_iter((0..1_000_000_u32).flat_map(u32::to_be_bytes));
+
+        let echo = async {
+            let (mut from, mut to) = split(server.accept().await?);
+            copy(&mut from, &mut to).await
+        };
+        let exchange = async {
+            let (mut from, mut to) = split(client.open().await?);
+            let mut echoed = vec![0; data.len()];
+            tokio::try_join!(to.write_all(&data), from.read_exact(&mut echoed))?;
+            client.close();
+            io::Result::Ok(echoed)
+        };
+        let reconnect = async {
+            let mut breaks = 0;
+            while !connect(&mut near, &mut far, 300_000 + breaks * 7919).await {
+                breaks += 1;
+            }
+            drop(far);
+            breaks
+        };
+
+        let all =
+            timeout(Duration::from_secs(600), async { tokio::join!(exchange, reconnect, echo) });
+        let (echoed, breaks, _) = all.await.expect("both sides learn of the end");
+        assert!(echoed.expect("the stream never breaks") == data);
+        assert!(breaks >= 10, "{breaks}");
+    }
+}

@@ -1,0 +1,124 @@
+//! Connects a host again after its connection has broken, so that its tasks go on.
+//!
+//! A silent connection says nothing of the host, so the run waits for the whole grace time. A closed
+//! one mostly means that the host's side has ended, so it gets one lease.
+
+use std::time::Duration;
+
+use althing_text::format_duration;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::shell::{Agent, Connection, Shell};
+use super::{BROKEN, Ending, Login};
+use crate::Warn;
+use crate::host::{AGENT_FLAG, ATTACH_FLAG};
+use crate::link::{Break, End, Session};
+
+/// The first and the longest pause between two logins.
+const LOGIN_PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(10));
+/// A longer time could overflow the clock.
+const WAIT_MAX: Duration = Duration::from_hours(365 * 24);
+
+pub(super) struct Tether<'a> {
+    login: &'a Login,
+    setup: Option<&'a str>,
+    grace: Duration,
+    warn: Warn,
+    /// The name of the session on the host.
+    name: String,
+}
+
+/// The time since a connection has broken.
+struct Outage {
+    deadline: Instant,
+    /// What the run says if it gives up.
+    reason: String,
+}
+
+impl<'a> Tether<'a> {
+    pub(super) fn new(
+        login: &'a Login,
+        setup: Option<&'a str>,
+        grace: Duration,
+        warn: Warn,
+    ) -> Self {
+        Self { login, setup, grace, warn, name: format!("{:016x}", rand::random::<u64>()) }
+    }
+
+    /// Returns the arguments of the host's process.
+    pub(super) fn arguments(&self) -> String {
+        let milliseconds = u64::try_from(self.grace.as_millis()).unwrap_or(u64::MAX);
+        format!("{AGENT_FLAG} {} {milliseconds}", self.name)
+    }
+
+    /// Carries `session` until its link is closed or given up, and returns the reason if there is
+    /// one. It tells `crash` if the host's process has died.
+    pub(super) async fn hold(
+        &self,
+        mut session: Session,
+        first: (Shell, Connection),
+        crash: oneshot::Sender<()>,
+    ) -> Option<String> {
+        let (mut shell, mut connection) = first;
+        let mut outage: Option<Outage> = None;
+        loop {
+            // Each host's bytes can take another core.
+            let carry = async move { (session.carry(connection).await, session) };
+            let carried;
+            (carried, session) = AbortOnDropHandle::new(althing_spawn::task(carry)).await.ok()?;
+            let Err(Break { end, was_answered }) = carried else {
+                drop((session, crash));
+                return shell.finish().await;
+            };
+
+            if end == End::Closed && shell.has_crashed().await {
+                let _ = crash.send(());
+                drop(session);
+                return shell.finish().await;
+            }
+            if end == End::Closed && !was_answered {
+                return outage.map(|_| "its worker has ended".to_owned()).or(shell.finish().await);
+            }
+            drop(shell);
+
+            outage.take_if(|_| was_answered);
+            let outage = outage.get_or_insert_with(|| self.begin_outage(end, session.silence()));
+            let attached = tokio::select! {
+                attached = timeout_at(outage.deadline, self.log_in()) => attached.ok().flatten(),
+                () = session.closed() => None,
+            };
+            let Some(attached) = attached else { return Some(outage.reason.clone()) };
+            (shell, connection) = attached;
+        }
+    }
+
+    fn begin_outage(&self, end: End, lease: Duration) -> Outage {
+        let after = |wait| Instant::now() + Duration::min(wait, WAIT_MAX);
+        if end == End::Closed {
+            return Outage { deadline: after(self.grace.min(lease)), reason: BROKEN.to_owned() };
+        }
+
+        let grace = format_duration(self.grace);
+        (self.warn)(&format!(
+            "{} is silent; its tasks go on, and the run waits up to {grace} for it (--reconnect)",
+            self.login.name
+        ));
+        Outage { deadline: after(self.grace), reason: format!("it has been silent for {grace}") }
+    }
+
+    /// Returns `None` if the host refuses the login.
+    async fn log_in(&self) -> Option<(Shell, Connection)> {
+        let arguments = format!("{ATTACH_FLAG} {}", self.name);
+        let mut pause = LOGIN_PAUSE.0;
+        loop {
+            match Shell::start(self.login, self.setup, Agent::Own(&arguments)).await {
+                Ok(attached) => return Some(attached),
+                Err(Ending::Unfit(_)) => return None,
+                Err(_) => sleep(pause).await,
+            }
+            pause = (pause * 2).min(LOGIN_PAUSE.1);
+        }
+    }
+}
