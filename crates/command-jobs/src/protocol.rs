@@ -3,8 +3,8 @@
 //! Over a [link](crate::link), the submitter opens one stream for each [`Request`]:
 //!
 //! ```text
-//! Start, the common files    -->     <--  Ready or Unfit; later Leaving
-//! Sent                       -->     <->  the files of --send
+//! Start, each --basefile     -->     <--  Ready or Unfit; later Leaving
+//! Sent                       -->     <->  the content of --send and --basefile
 //! Run                        -->     <--  Admitted
 //!      its files, its block  -->     <--  Output ...; Files and Rest, each with a tree; Ended
 //! Stop                       -->

@@ -210,6 +210,11 @@ impl Description {
         self.files.is_some() || self.reads_blocks
     }
 
+    /// Returns whether it has `--send` or `--basefile`.
+    pub(crate) fn has_shared_files(&self) -> bool {
+        !self.sent.is_empty() || self.files.as_ref().is_some_and(|files| !files.common.is_empty())
+    }
+
     /// Returns whether the commands run beside the files that their inputs name.
     pub(crate) const fn runs_in_place(&self) -> bool {
         !self.needs_submitter() && self.sent.is_empty()

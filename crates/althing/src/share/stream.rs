@@ -18,19 +18,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use althing_macros::compile_once;
 use althing_spawn::blocking;
 use althing_swarm::{Digest, Manifest, Message, Pieces};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
 use super::content::Content;
-use super::files::{Root, Work, digest};
+use super::files::{Root, Work, digest, failed};
 use super::link::{Link, unexpected};
 use super::peer::Report;
 use super::scan;
+use super::selection::Selection;
 use super::serve::Fault;
 use super::staging::Staging;
-use super::tracker::parse_digest;
+use super::tracker::{hex, parse_digest};
 use crate::{Error, ErrorKind};
 
 /// The content of a source. [`Peer::sender`](super::Peer::sender) returns it.
@@ -74,6 +76,28 @@ impl Sender {
     pub(super) fn new(content: Arc<Content>, root: Root, report: &Report) -> Self {
         let digest = digest(&content.encoded);
         Self { content, digest, root, failure: report.error.clone(), is_copied: Arc::default() }
+    }
+
+    /// Reads all files of `path`, for receivers alone. Its modes do not travel.
+    ///
+    /// # Errors
+    /// A file cannot be read, or changes meanwhile.
+    #[compile_once]
+    pub async fn of_path(path: PathBuf, selection: Selection) -> Result<Self, Error> {
+        let report = Arc::default();
+        let read = move |work: &Work| {
+            let root = Root(path.canonicalize().map_err(|error| failed("read", &path, error))?);
+            let (content, _) = scan::content(&root, b"files", &selection, work)?;
+            Ok::<_, Error>((content.with_implied_modes(), root))
+        };
+
+        let (content, root) = Work::run(&report, read).await?;
+        Ok(Self::new(Arc::new(content), root, &report))
+    }
+
+    /// Returns what [`Receiver::fetch`] asks for.
+    pub fn digest(&self) -> String {
+        hex(&self.digest)
     }
 
     /// Returns whether a receiver has reported a whole copy.

@@ -201,6 +201,24 @@ fn common_files_are_real_files_and_no_task_sees_the_changes_of_another() {
 }
 
 #[test]
+fn common_files_keep_their_modes_and_times_also_if_one_path_is_within_another() {
+    let site = Site::new();
+    site.bash("mkdir -p ref/sub ref/empty; echo 1 | tee ref/a ref/sub/b; ln -s a ref/link");
+    site.bash("chmod 640 ref/a; chmod 711 ref/sub/b; touch -d '2001-02-03 04:05:06.7' ref/a");
+    let script = "find -L ref -type f -printf '%p %m %T@\\n' | sort; ls -A . ref";
+
+    for paths in ["ref", "ref/sub/b --basefile ref", "ref --basefile ref/a"] {
+        let output = site.run_script(
+            &format!("run j --replace -N0 --cleanup --basefile {paths}"),
+            script,
+            "a",
+        );
+        let expected = site.bash(&format!("({script}) | grep -v ^engine"));
+        assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{output:?}");
+    }
+}
+
+#[test]
 fn a_result_from_a_file_that_has_changed_stays_only_on_request() {
     let site = Site::new();
     site.bash("mkdir a b c; echo 1 | tee a/in b/in c/in");

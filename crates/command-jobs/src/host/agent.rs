@@ -6,6 +6,7 @@ use std::io::{self, Read as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use althing::share::stream::Receiver;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -93,20 +94,26 @@ impl Agent {
         }
         let plan: Plan = wire::receive(control).await.map_err(broken)?;
         scratch::probe(&plan.parameters.scratch_folder()).await;
-        let mut copy = None;
-        if !plan.description.sent.is_empty() {
+
+        let mut receiver = None;
+        if plan.description.has_shared_files() {
             let mut stream = link.accept().await.map_err(broken)?;
             wire::receive::<Request>(&mut stream).await.map_err(broken)?;
-            let got =
-                LocalCopy::get_over(stream, &host.settings.files, &plan.description.sent).await;
-            copy = Some(got.map_err(|error| error.message().to_owned())?);
+            receiver = Some(Receiver::new(stream));
         }
+        let mut copy = None;
+        if let Some(receiver) = receiver.as_mut().filter(|_| !plan.description.sent.is_empty()) {
+            let got = LocalCopy::get_over(receiver, &host.settings.files, &plan.description.sent);
+            copy = Some(got.await.map_err(|error| error.message().to_owned())?);
+        }
+
         let changes = copy.as_ref().map(|copy| copy.changes.clone());
         let sent = changes.as_ref().map(|it| it.folder.clone());
         let executor = Executor::new(host, plan, changes, false).await?;
         let workspaces = match &executor.plan.description.files {
             Some(files) => {
-                Some(Arc::new(Workspaces::new(&executor.plan, &files.common, sent, control).await?))
+                let from = receiver.as_mut().map(|receiver| (control, receiver));
+                Some(Arc::new(Workspaces::new(&executor.plan, &files.common, sent, from).await?))
             }
             None => None,
         };

@@ -7,15 +7,18 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use althing::share::stream::Receiver;
 use althing_process::blocking;
 use parking_lot::Mutex;
 
 use super::common::Common;
 use super::made::Inventory;
+use crate::link::Stream;
 use crate::link::tree::{self, Durability, Fault};
 use crate::link::wire::Source;
 use crate::protocol::{Order, Plan, Setback};
 use crate::scratch::{self, Scratch};
+use crate::sent::base;
 use crate::stored::Text;
 
 /// The folders of one job on this machine.
@@ -45,7 +48,7 @@ impl Workspaces {
         plan: &Plan,
         common: &[Text],
         sent: Option<PathBuf>,
-        from: &mut impl Source,
+        from: Option<(&mut Stream, &mut Receiver<Stream>)>,
     ) -> Result<Self, String> {
         let parent = plan.parameters.scratch_folder();
         let lasting_prefix = format!("althing-job-{}.", plan.name);
@@ -62,31 +65,26 @@ impl Workspaces {
         let (root, scratch) = blocking(create).await?;
         let start = plan.description.folder.as_path().to_owned();
         let shared = Workspace { root: root.join("common"), start: start.clone() };
-        let receive = async {
-            shared.receive(common, from).await?;
-            let own = shared.clone();
-            let complete = move || {
-                fs::create_dir_all(own.folder())?;
-                // The cache can be on another disk, to which no hard link leads.
-                sent.map_or(Ok(()), |sent| Common::list(sent)?.add_to(&own.folder(), &[]))?;
-                Common::list(own.root)
-            };
-            blocking(complete).await.map_err(|error| shared.unwritable("the common files", &error))
-        };
-        match receive.await {
-            Ok(common) => Ok(Self {
-                root,
-                scratch,
-                lasting_prefix,
-                lasting: Mutex::default(),
-                start,
-                common: Arc::new(common),
-            }),
-            Err(Setback::OfTask(reason) | Setback::NoRoom(reason) | Setback::OfMachine(reason)) => {
-                Err(reason)
+
+        if let Some((control, receiver)) = from {
+            for path in common.iter().map(Text::as_path) {
+                let fetched = base::fetch(control, receiver, shared.place(path)).await;
+                fetched.map_err(|reason| format!("cannot get {path:?} (--basefile): {reason}"))?;
             }
-            Err(_) => Err("the files of --basefile have not arrived".to_owned()),
         }
+
+        let complete = move || {
+            fs::create_dir_all(shared.folder())?;
+            // The cache can be on another disk, to which no hard link leads.
+            sent.map_or(Ok(()), |sent| Common::list(sent)?.add_to(&shared.folder(), &[]))?;
+            Common::list(shared.root)
+        };
+        let common = blocking(complete).await.map_err(|error| {
+            let disk = plan.parameters.scratch_folder();
+            format!("cannot store the common files in {disk:?} (--tmpdir): {error}")
+        })?;
+        let common = Arc::new(common);
+        Ok(Self { root, scratch, lasting_prefix, lasting: Mutex::default(), start, common })
     }
 
     /// After a change, a task may have read wrong files.

@@ -66,6 +66,11 @@ pub(crate) fn is_staging(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(STAGING_PREFIX.as_bytes())
 }
 
+/// A folder must take its content, and be removable.
+pub(crate) const fn mode_of_copy(mode: u32, is_folder: bool) -> u32 {
+    mode & 0o777 | if is_folder { 0o700 } else { 0 }
+}
+
 /// Sends the `roots`, which start at `folder`.
 pub(crate) async fn send(to: &mut impl Sink, folder: &Path, roots: &[Text]) -> Result<(), Fault> {
     send_skipping(to, folder, roots, |_| false).await
@@ -200,9 +205,7 @@ async fn receive_entry(
     }
     let finish = move || {
         // Some disks have no modes or times.
-        let _ = file.set_permissions(Permissions::from_mode(
-            mode & 0o777 | if is_folder { 0o700 } else { 0 },
-        ));
+        let _ = file.set_permissions(Permissions::from_mode(mode_of_copy(mode, is_folder)));
         let _ = file.set_modified(UNIX_EPOCH.checked_add(modified).unwrap_or(UNIX_EPOCH));
         if durability == Durability::Synced && !is_folder {
             file.sync_all()?;

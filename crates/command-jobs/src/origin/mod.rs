@@ -19,7 +19,7 @@ use althing::{Error, ErrorKind};
 use althing_macros::compile_once;
 use althing_process::blocking;
 use futures_util::TryStreamExt as _;
-use tokio::sync::watch;
+use tokio::sync::{OnceCell, watch};
 
 pub use self::blocks::{BlockSize, Blocks, Splitting};
 pub use self::cutter::Records;
@@ -37,7 +37,9 @@ use crate::indices::Indices;
 use crate::inputs::Inputs;
 use crate::link::tree::is_staging;
 use crate::pattern::Pattern;
-use crate::protocol::{Order, Setback};
+use crate::protocol::{Order, Plan, Setback};
+use crate::sent::base::Base;
+use crate::sent::with_cause;
 use crate::stored::{CommandJob, Description, FinishedCommand, Output, Parameters, Text};
 use crate::template::Row;
 
@@ -46,6 +48,7 @@ pub struct Origin {
     pub(crate) returns: Returns,
     pub transit: Transit,
     blocks: Option<Arc<Blocks>>,
+    bases: OnceCell<Vec<Base>>,
     failure: watch::Sender<Option<String>>,
 }
 
@@ -82,6 +85,7 @@ impl Origin {
             returns: Returns::new(name),
             transit: Transit::default(),
             blocks: blocks.map(Arc::new),
+            bases: OnceCell::new(),
             failure: watch::Sender::new(None),
         }))
     }
@@ -223,6 +227,25 @@ impl Origin {
 
     pub(crate) fn fail(&self, reason: &str) {
         self.failure.send_modify(|first| _ = first.get_or_insert_with(|| reason.to_owned()));
+    }
+
+    /// Reads the paths of `--basefile` for the first host, so that all get the same version.
+    pub(crate) async fn bases(&self, plan: &Plan) -> Result<&[Base], String> {
+        let Some(files) = plan.description.files.clone() else { return Ok(&[]) };
+        let read = async move {
+            let mut bases = Vec::new();
+            for path in &files.common {
+                let read = Base::read(plan.description.folder.as_path().join(path.as_path())).await;
+                bases.push(read.map_err(|error| format!("--basefile: {}", with_cause(&error)))?);
+            }
+
+            match Some(blocking(move || files.common_stamp()).await) == plan.parameters.common_stamp
+            {
+                true => Ok(bases),
+                false => Err("a --basefile has changed during the run".to_owned()),
+            }
+        };
+        self.bases.get_or_try_init(|| read).await.map(Vec::as_slice)
     }
 
     /// Keeps blocks ready for this many more slots, until the result is dropped.

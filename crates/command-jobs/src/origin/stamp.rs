@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use walkdir::{DirEntry, WalkDir};
 
 use crate::link::tree::is_staging;
+use crate::sent::base::PYTHON_CACHE;
 use crate::stored::{Files, Text};
 
 /// The files below some paths.
@@ -81,8 +82,7 @@ fn version(path: &Path) -> Version {
 
 /// Returns each file in `place` with the path that it would have below `name`, and with its own.
 fn walk(place: &Path, name: &Path) -> impl Iterator<Item = (PathBuf, PathBuf)> {
-    // Python writes its cache beside a script, also when it runs outside of the job.
-    let counts = |it: &DirEntry| it.file_name() != "__pycache__" && !is_staging(it.file_name());
+    let counts = |it: &DirEntry| it.file_name() != PYTHON_CACHE && !is_staging(it.file_name());
     let entries = WalkDir::new(place).follow_links(true).into_iter().filter_entry(counts);
     entries.flatten().filter(|entry| entry.file_type().is_file()).map(move |file| {
         let path = name.iter().chain(file.path().iter().skip(place.iter().count())).collect();

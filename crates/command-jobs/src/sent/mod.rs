@@ -4,6 +4,7 @@
 //! all machines behave alike, and no task changes the source.
 
 mod address;
+pub(crate) mod base;
 mod cache;
 mod change_watch;
 mod paths;
@@ -65,15 +66,14 @@ impl LocalCopy {
         get.await.map_err(unsupported)
     }
 
-    /// Like [`Self::get`], from the [`Senders`] at the other end of `stream`. It serves nobody.
+    /// Like [`Self::get`], from the [`Senders`] at the other end of a stream. It serves nobody.
     pub(crate) async fn get_over(
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        receiver: &mut Receiver<impl AsyncRead + AsyncWrite + Unpin>,
         settings: &FileSettings,
         sent: &[Sent],
     ) -> Result<Self, Error> {
         let get = async {
             let place = wait_for_place(settings, sent, || {}).await?;
-            let mut receiver = Receiver::new(stream);
             let mut paths = Vec::new();
             for sent in sent {
                 let name = local_name(sent)?;
@@ -134,11 +134,15 @@ fn local_name(sent: &Sent) -> Result<&OsStr, Error> {
 }
 
 fn unsupported(error: Error) -> Error {
+    let hint = error.next_step().map(|hint| format!("; {hint}")).unwrap_or_default();
+    let message = format!("cannot get its files: {}{hint}", with_cause(&error));
+    Error::new(ErrorKind::Unsupported, message)
+}
+
+pub(crate) fn with_cause(error: &Error) -> String {
     let causes = std::iter::successors(error.source(), |&cause| cause.source());
     let cause = causes.last().map(|cause| format!(": {cause}")).unwrap_or_default();
-    let hint = error.next_step().map(|hint| format!("; {hint}")).unwrap_or_default();
-    let message = format!("cannot get its files: {}{cause}{hint}", error.message());
-    Error::new(ErrorKind::Unsupported, message)
+    format!("{}{cause}", error.message())
 }
 
 /// Returns the peer that serves the copy, and its path.

@@ -6,7 +6,9 @@ use althing::share::Peer;
 use althing::share::stream::{self, Sender};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// All paths of `--send`.
+use super::base::Base;
+
+/// All paths of `--send`, and on a link those of `--basefile`.
 #[derive(Clone, Default)]
 pub struct Senders(Vec<Sender>);
 
@@ -14,6 +16,10 @@ impl Senders {
     /// The `sources` must have read their files.
     pub fn new(sources: &[Peer]) -> Self {
         Self(sources.iter().filter_map(Peer::sender).collect())
+    }
+
+    pub(crate) fn with(&self, bases: &[Base]) -> Self {
+        Self(self.0.iter().chain(bases.iter().map(|base| &base.sender)).cloned().collect())
     }
 
     /// Returns when the worker closes the stream.

@@ -31,6 +31,11 @@ impl Remote {
         submitter: &Submitter,
         has_crashed: impl Future<Output = bool> + Send + 'static,
     ) -> Result<(Arc<Self>, Ready), Setback> {
+        let bases = submitter.origin.bases(&plan).await.map_err(|reason| {
+            submitter.origin.fail(&reason);
+            Setback::Stopped
+        })?;
+
         let (mut from, mut to) = tokio::io::split(link.open().await?);
         let brief = async {
             wire::send(
@@ -39,24 +44,23 @@ impl Remote {
             )
             .await?;
             wire::send(&mut to, &plan).await?;
-            if !plan.description.sent.is_empty() {
-                let mut stream = link.open().await?;
-                wire::send(&mut stream, Request::Sent).await?;
-                submitter.senders.serve(stream).await?;
+            if !plan.description.has_shared_files() {
+                return Ok(());
             }
-            let Some(files) = &plan.description.files else { return Ok(()) };
-            tree::send(&mut to, plan.description.folder.as_path(), &files.common).await
+
+            let mut stream = link.open().await?;
+            wire::send(&mut stream, Request::Sent).await?;
+            let announce = async {
+                for base in bases {
+                    base.announce(&mut to).await?;
+                }
+                Ok(())
+            };
+            let senders = submitter.senders.with(bases);
+            tokio::try_join!(announce, senders.serve(stream)).map(drop)
         };
         // The host notices any fault of the briefing, and names it.
         let ready = beside(Contact::readiness(&mut from), brief).await?;
-        let files = plan.description.files.clone();
-        if althing_process::blocking(move || files.map(|it| it.common_stamp())).await
-            != plan.parameters.common_stamp
-        {
-            let reason =
-                "a --basefile has changed during the run; repeat the command to use the new one";
-            return Err(Setback::OfMachine(reason.to_owned()));
-        }
         link.set_silence(submitter.lease);
         let remote = Self {
             contact: Contact::new(link, from.unsplit(to), has_crashed),
