@@ -110,7 +110,8 @@ fn only_a_file_without_other_tables_is_rebuilt() {
 
         site.enter("althing run j -- 'yes {} | head -c 3000000' ::: a >/dev/null");
         site.prints("job delete j");
-        let bytes = site.path("engine.db").metadata().expect("it exists").len();
-        assert_eq!(bytes < 1 << 20, is_rebuilt, "{bytes}");
+        let database = rusqlite::Connection::open(site.path("engine.db")).expect("it opens");
+        let pages = database.pragma_query_value(None, "page_count", |row| row.get::<_, i64>(0));
+        assert_eq!(pages.map(|count| count < 256), Ok(is_rebuilt));
     }
 }

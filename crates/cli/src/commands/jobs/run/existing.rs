@@ -98,7 +98,7 @@ pub(super) fn starts_over(
         let message = format!("the job `{}` exists ({})", status.name, counts_text(status));
         return Err(Failure::usage(message).cause(cause).hint(REPLACE_HINT));
     }
-    warn(&format!("{cause}, so all blocks run again"));
+    eprint_line(format!("warning: {cause}, so all blocks run again"));
     Ok(true)
 }
 

@@ -15,7 +15,7 @@ use crate::commands::jobs::retried;
 use crate::commands::jobs::show::counts_text;
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
-use crate::output::{eprint_line, note, printable_truncated, warn};
+use crate::output::{eprint_line, note, printable_truncated};
 
 /// The number of machines that are counted.
 const MACHINES_MAX: usize = 10_000;
@@ -58,8 +58,9 @@ impl Run<'_> {
         self.warn_of_held_back();
         let is_kept = !self.submitter.origin.transit.is_used();
         if !is_kept && self.identity.is_named() {
-            warn(&format!(
-                "`{}` has not kept its output, because the disk of the store has too little room",
+            // `job results` will fail, so `--quiet` must not hide this.
+            eprint_line(format!(
+                "warning: `{}` has not kept its output, because its store has too little room",
                 status.name
             ));
         }
