@@ -11,6 +11,11 @@ salloc -N4 --ntasks-per-node=2 althing run inside --slurm --cores 2 --trc {}.cop
     'cp {} {}.copy; touch /srv/at-$HOSTNAME; until ls /srv/at-h{1..4} &>/dev/null; do sleep 0.2; done' ::: f?
 [ "$(cat f?.copy | cksum)" = "$(cat f? | cksum)" ]
 
+: The steps of tasks run on their own nodes, and at the same time.
+salloc -N2 --exclusive althing run steps --slurm -j2 -N0 -- \
+    'export HOME_NODE=$HOSTNAME; srun bash -c "[ \$HOSTNAME = \$HOME_NODE ] && touch /srv/step-\$ALTHING_SEQ &&
+        until ls /srv/step-{1..4} &>/dev/null; do sleep 0.2; done"' ::: {1..4}
+
 : Each granted GPU gets a task, however the allocation has asked for it.
 for request in '--gpus=4 --exclusive' '-n4 --gpus-per-task=1' '--gres=gpu:2 -c2 --mem-per-gpu=1G'; do
     salloc -N2 $request althing run gpus --replace --slurm --gpus 1 -N0 -- \

@@ -233,6 +233,7 @@ async fn converse(
         ("unfit_code", &UNFIT_CODE.to_string()),
         ("size", &program.size.to_string()),
         ("build", &program.build),
+        ("srun", if login.is_node { include_str!("srun.sh") } else { "" }),
         ("own", program.path.to_str().filter(|_| login.is_node).unwrap_or_default()),
     ];
     let assign = |(name, value): (&str, &str)| format!("{name}={}\n", quote(value));

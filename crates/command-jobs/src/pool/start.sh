@@ -7,7 +7,16 @@
     fits() {
         [ "$("$1" "$version_flag" </dev/null 2>/dev/null)" = "$version" ]
     }
+    # Other nodes can share the home, so the file appears whole.
+    replace_srun() {
+        real=${ALTHING_SRUN:-$(command -v srun)} && mkdir -p "$cache/slurm" &&
+            copy=$(mktemp "$cache/slurm/new.XXXXXX") || return
+        printf %s "$srun" >"$copy" && chmod 700 "$copy" && ALTHING_SRUN=true "$copy" &&
+            mv "$copy" "$cache/slurm/srun" && export ALTHING_SRUN="$real" PATH="$cache/slurm:$PATH"
+        rm -f "$copy"
+    }
     start() {
+        [ -z "$srun" ] || replace_srun </dev/null >/dev/null 2>&1
         say starting
         # The shell outlasts a stop, so that the commands get their time to clean up.
         trap : HUP INT TERM
