@@ -26,8 +26,8 @@ begin() {
     eventually have began 4
 }
 
-: Tasks end while their link is cut, and none starts twice.
-begin
+: Tasks end while their link is cut, and neither a task nor the setup starts twice.
+begin --setup 'mkdir /tmp/once'
 ip link set v1 down
 eventually grep -q 'h1 is silent' log
 touch /srv/t/go

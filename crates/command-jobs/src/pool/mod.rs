@@ -248,9 +248,11 @@ impl<'a> Pool<'a> {
     async fn employ(&self, login: &Login, idle: Option<Duration>) -> Result<Ending, Error> {
         // Slurm ends a step whose connection is gone, and the hosts of calls have no grace time.
         let can_reconnect = !login.is_node && !self.grace.is_zero();
-        let tether = can_reconnect.then(|| Tether::new(login, self.setup, self.grace, self.warn));
+        let tether = can_reconnect.then(|| Tether::new(login, self.grace, self.warn));
         let arguments = tether.as_ref().map(Tether::arguments);
-        let agent = arguments.as_deref().map_or(self.work.agent(), Agent::Own);
+        let agent = arguments
+            .as_deref()
+            .map_or(self.work.agent(), |arguments| Agent::Own { arguments, path: "" });
 
         let start = Shell::start(login, self.setup, agent);
         let started = match self.stop.run_until_cancelled(start).await {

@@ -41,15 +41,19 @@ const REFUSALS: [&str; 3] =
 static UPLOADS: Semaphore = Semaphore::const_new(4);
 
 /// The local process of `ssh` or `srun`. Dropping it kills that.
-pub(super) struct Shell(Shared<BoxFuture<'static, Exit>>);
+pub(super) struct Shell {
+    exit: Shared<BoxFuture<'static, Exit>>,
+    /// Where the machine has this program.
+    pub(super) program: String,
+}
 
 /// The standard streams of the process on the other machine.
 pub(super) type Connection = Join<BufReader<ChildStdout>, ChildStdin>;
 
 #[derive(Clone, Copy)]
 pub(super) enum Agent<'a> {
-    /// This program, with arguments that need no quotes.
-    Own(&'a str),
+    /// This program, with arguments that need no quotes. The machine may have it at `path`.
+    Own { arguments: &'a str, path: &'a str },
     /// Shell code that says `starting` itself.
     Installed(&'a str),
 }
@@ -79,27 +83,32 @@ impl Shell {
         let mut to = child.stdin.take().expect("it is a pipe");
         let mut from = BufReader::new(child.stdout.take().expect("it is a pipe"));
         let exit = AbortOnDropHandle::new(althing_spawn::task(wait(child)));
-        let shell = Self(exit.map(Result::unwrap_or_default).boxed().shared());
+        let exit = exit.map(Result::unwrap_or_default).boxed().shared();
         let start = async {
             if let Some(code) = setup {
                 set_up(code, &mut from, &mut to).await?;
             }
             match agent {
                 Agent::Installed(code) => start_installed(code, &mut from, &mut to).await,
-                Agent::Own(arguments) => converse(login, arguments, &mut from, &mut to).await,
+                Agent::Own { arguments, path } => {
+                    converse(login, (arguments, path), &mut from, &mut to).await
+                }
             }
         };
         match start.await {
-            Ok(()) => Ok((shell, tokio::io::join(from, to))),
+            Ok(said) => {
+                let program = said.strip_prefix("starting|").unwrap_or_default().to_owned();
+                Ok((Self { exit, program }, tokio::io::join(from, to)))
+            }
             Err(error) => {
                 drop(to);
-                Err(timeout(EXIT_TIMEOUT.0, shell.0).await.unwrap_or_default().explain(&error))
+                Err(timeout(EXIT_TIMEOUT.0, exit).await.unwrap_or_default().explain(&error))
             }
         }
     }
 
     pub(super) fn has_crashed(&self) -> impl Future<Output = bool> + Send + use<> {
-        let exit = self.0.clone();
+        let exit = self.exit.clone();
         async move {
             let exit = timeout(EXIT_TIMEOUT.0, exit).await;
             exit.is_ok_and(|it| it.code == Some(CRASH_CODE))
@@ -108,7 +117,7 @@ impl Shell {
 
     /// Waits for the exit, and returns its reason if it has one.
     pub(super) async fn finish(self) -> Option<String> {
-        let exit = timeout(EXIT_TIMEOUT.1, self.0).await.ok()?;
+        let exit = timeout(EXIT_TIMEOUT.1, self.exit).await.ok()?;
         match exit.code {
             _ if exit.errors.contains("DUE TO TIME LIMIT") => {
                 Some("its time limit has passed; a task must fit into --time of sbatch".to_owned())
@@ -203,7 +212,7 @@ async fn start_installed(
     code: &str,
     from: &mut BufReader<ChildStdout>,
     to: &mut ChildStdin,
-) -> io::Result<()> {
+) -> io::Result<String> {
     // The shell reads a whole line before it runs any of it.
     let line = format!(
         "trap : HUP INT TERM; sh -c {} && exit; [ $? -gt 128 ] && exit {CRASH_CODE}; \
@@ -211,19 +220,20 @@ async fn start_installed(
         quote(code)
     );
     to.write_all(line.as_bytes()).await?;
-    listen(from).await.map(drop)
+    listen(from).await
 }
 
 fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
+/// Returns what `start.sh` has said last.
 async fn converse(
     login: &Login,
-    arguments: &str,
+    (arguments, path): (&str, &str),
     from: &mut BufReader<ChildStdout>,
     to: &mut ChildStdin,
-) -> io::Result<()> {
+) -> io::Result<String> {
     let program = Program::own()?;
     let variables = [
         ("version", AGENT_VERSION),
@@ -234,14 +244,14 @@ async fn converse(
         ("size", &program.size.to_string()),
         ("build", &program.build),
         ("srun", if login.is_node { include_str!("srun.sh") } else { "" }),
-        ("own", program.path.to_str().filter(|_| login.is_node).unwrap_or_default()),
+        ("own", program.path.to_str().filter(|_| login.is_node).unwrap_or(path)),
     ];
     let assign = |(name, value): (&str, &str)| format!("{name}={}\n", quote(value));
     to.write_all((variables.map(assign).concat() + include_str!("start.sh")).as_bytes()).await?;
 
     let said = listen(from).await?;
     let ["lacking", system, library, unpacker] = Vec::from_iter(said.split('|'))[..] else {
-        return Ok(());
+        return Ok(said);
     };
     program.require_fit(system, library)?;
     let compressed = if unpacker.is_empty() { None } else { program.compressed().await };
@@ -249,7 +259,7 @@ async fn converse(
         Some(bytes) => upload(bytes, &format!("{} gzip -d", bytes.len()), to).await?,
         None => upload(program.open().await?, &format!("{} cat", program.size), to).await?,
     }
-    listen(from).await.map(drop)
+    listen(from).await
 }
 
 /// Returns what `start.sh` says next. A login can print anything before that.

@@ -17,7 +17,7 @@
     }
     start() {
         [ -z "$srun" ] || replace_srun </dev/null >/dev/null 2>&1
-        say starting
+        say "starting|$(command -v "$1")"
         # The shell outlasts a stop, so that the commands get their time to clean up.
         trap : HUP INT TERM
         # At a lower level, the bash of each task takes itself for the login, and reads ~/.bashrc.

@@ -23,7 +23,6 @@ const WAIT_MAX: Duration = Duration::from_hours(365 * 24);
 
 pub(super) struct Tether<'a> {
     login: &'a Login,
-    setup: Option<&'a str>,
     grace: Duration,
     warn: Warn,
     /// The name of the session on the host.
@@ -38,13 +37,8 @@ struct Outage {
 }
 
 impl<'a> Tether<'a> {
-    pub(super) fn new(
-        login: &'a Login,
-        setup: Option<&'a str>,
-        grace: Duration,
-        warn: Warn,
-    ) -> Self {
-        Self { login, setup, grace, warn, name: format!("{:016x}", rand::random::<u64>()) }
+    pub(super) fn new(login: &'a Login, grace: Duration, warn: Warn) -> Self {
+        Self { login, grace, warn, name: format!("{:016x}", rand::random::<u64>()) }
     }
 
     /// Returns the arguments of the host's process.
@@ -62,6 +56,7 @@ impl<'a> Tether<'a> {
         crash: oneshot::Sender<()>,
     ) -> Option<String> {
         let (mut shell, mut connection) = first;
+        let program = shell.program.clone();
         let mut outage: Option<Outage> = None;
         loop {
             // Each host's bytes can take another core.
@@ -86,11 +81,14 @@ impl<'a> Tether<'a> {
             outage.take_if(|_| was_answered);
             let outage = outage.get_or_insert_with(|| self.begin_outage(end, session.silence()));
             let attached = tokio::select! {
-                attached = timeout_at(outage.deadline, self.log_in()) => attached.ok().flatten(),
-                () = session.closed() => None,
+                attached = timeout_at(outage.deadline, self.log_in(&program)) => attached,
+                () = session.closed() => return None,
             };
-            let Some(attached) = attached else { return Some(outage.reason.clone()) };
-            (shell, connection) = attached;
+            (shell, connection) = match attached {
+                Ok(Ok(attached)) => attached,
+                Ok(Err(refusal)) => return Some(refusal),
+                Err(_) => return Some(outage.reason.clone()),
+            };
         }
     }
 
@@ -108,14 +106,14 @@ impl<'a> Tether<'a> {
         Outage { deadline: after(self.grace), reason: format!("it has been silent for {grace}") }
     }
 
-    /// Returns `None` if the host refuses the login.
-    async fn log_in(&self) -> Option<(Shell, Connection)> {
+    /// Fails if the host refuses the login. It leaves out `--setup`, which could disturb the tasks.
+    async fn log_in(&self, path: &str) -> Result<(Shell, Connection), String> {
         let arguments = format!("{ATTACH_FLAG} {}", self.name);
         let mut pause = LOGIN_PAUSE.0;
         loop {
-            match Shell::start(self.login, self.setup, Agent::Own(&arguments)).await {
-                Ok(attached) => return Some(attached),
-                Err(Ending::Unfit(_)) => return None,
+            match Shell::start(self.login, None, Agent::Own { arguments: &arguments, path }).await {
+                Ok(attached) => return Ok(attached),
+                Err(Ending::Unfit(reason)) => return Err(reason),
                 Err(_) => sleep(pause).await,
             }
             pause = (pause * 2).min(LOGIN_PAUSE.1);

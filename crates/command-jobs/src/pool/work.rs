@@ -26,7 +26,7 @@ pub(super) enum Briefed<'a> {
 impl<'a> Work<'a> {
     pub(super) fn agent(self) -> Agent<'a> {
         match self {
-            Self::Commands(..) => Agent::Own(AGENT_FLAG),
+            Self::Commands(..) => Agent::Own { arguments: AGENT_FLAG, path: "" },
             Self::Calls(calls) => Agent::Installed(&calls.settings.agent),
         }
     }
