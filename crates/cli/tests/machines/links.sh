@@ -62,6 +62,22 @@ have ended 4
 ip link set v1 up
 rm -r /srv/t
 
+: The same line ends the commands that an interrupted run could not reach, before it starts its own.
+begin
+ip link set v1 down
+eventually grep -q 'h1 is silent' log
+kill -INT $run
+wait $run || true
+grep 'has not reached h1' log
+ip link set v1 up
+rm -r /srv/t
+begin
+touch /srv/t/go
+wait $run
+eventually is_quiet 1
+have ended 4
+rm -r /srv/t
+
 : Ctrl-C ends the work at once, and three deaths of the submitter fail no task.
 for signal in INT KILL KILL KILL; do
     begin --reconnect 1h

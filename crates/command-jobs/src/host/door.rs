@@ -1,14 +1,16 @@
 //! Lets a submitter whose connection has broken come back to the process that runs its tasks.
 //!
 //! A further login starts a process that only passes bytes between its standard streams and a
-//! socket of that one.
+//! socket of that one. Through a second socket, a later run of the job ends the commands that an
+//! earlier one could not reach at its end.
 
+use std::future::pending;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use rustix::process::geteuid;
-use tokio::io::{AsyncRead, AsyncWrite, copy, split};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, copy, split};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{sleep, timeout};
 
@@ -17,6 +19,8 @@ use crate::link::{Break, End, Session, standard_streams};
 /// A killed submitter closes its connection too. Its commands must end before their leases do, so
 /// the wait after a closed connection is this part of a lease.
 const CLOSED_PARTS_OF_LEASE: u32 = 3;
+/// It exceeds the time in which a worker ends its commands.
+const RELIEF_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Connects the standard streams to the session with this name. Fails if it has ended.
@@ -30,6 +34,26 @@ pub async fn attach(name: &str) -> io::Result<()> {
     tokio::select! {
         copied = copy(&mut input, &mut to_agent) => copied.map(drop),
         copied = copy(&mut from_agent, &mut output) => copied.map(drop),
+    }
+}
+
+/// Ends the commands of the earlier worker with this `post`, if its submitter is silent, and waits
+/// for that. Returns the door at which a later worker does the same.
+pub(super) async fn relieve(post: &str) -> Option<Door> {
+    if let Ok(mut earlier) = UnixStream::connect(path_of(post)).await {
+        let _ = timeout(RELIEF_TIMEOUT, earlier.read_u8()).await;
+    }
+    Door::open(post).ok()
+}
+
+/// Resolves when a later worker asks while `is_deserted` holds. That waits until the result is dropped.
+pub(super) async fn next_relief(post: Option<&Door>, is_deserted: impl Fn() -> bool) -> UnixStream {
+    let Some(post) = post else { return pending().await };
+    loop {
+        let later = post.accept().await;
+        if is_deserted() {
+            return later;
+        }
     }
 }
 
@@ -51,7 +75,7 @@ pub(super) async fn keep_connected(
     }
 }
 
-struct Door {
+pub(super) struct Door {
     listener: UnixListener,
     path: PathBuf,
 }

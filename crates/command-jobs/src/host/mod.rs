@@ -20,6 +20,7 @@ use std::time::Duration;
 use althing::work::Worker;
 use althing_macros::compile_once;
 use althing_process::Runner;
+use tokio_util::sync::CancellationToken;
 
 pub use self::door::attach;
 pub(crate) use self::executor::{Executor, Placement};
@@ -29,8 +30,8 @@ use crate::link::{Link, Mode, standard_streams};
 use crate::resources::Declared;
 use crate::sent::FileSettings;
 
-/// The argument of a process that calls [`Host::serve_standard_streams`]. With a name and a number of
-/// milliseconds after it, that calls [`Host::serve_session`].
+/// The argument of a process that calls [`Host::serve_standard_streams`]. With two names and a number
+/// of milliseconds after it, that calls [`Host::serve_session`].
 pub const AGENT_FLAG: &str = "--run-tasks-from-input";
 /// The argument of a process that calls [`attach`], before the name.
 pub const ATTACH_FLAG: &str = "--attach-to-tasks";
@@ -75,13 +76,36 @@ impl Host {
         Ok(())
     }
 
-    /// Like [`Self::serve_standard_streams`], and gives a submitter that falls silent the `grace` time
-    /// to [`attach`] to `name`.
+    /// Like [`Self::serve_standard_streams`], and gives a submitter that falls silent the `grace`
+    /// time to [`attach`] to `name`. All runs of a job give this host the same `post`.
     #[compile_once]
-    pub async fn serve_session(self: &Arc<Self>, name: &str, grace: Duration) -> io::Result<()> {
+    pub async fn serve_session(
+        self: &Arc<Self>,
+        name: &str,
+        post: &str,
+        grace: Duration,
+    ) -> io::Result<()> {
         let (link, session) = Link::resumable(Mode::Server);
+        let is_deserted = session.doubt();
         let connect = door::keep_connected(session, standard_streams()?, name, grace);
-        tokio::join!(agent::serve(self, link, agent::Slots::OfSubmitter), connect);
+
+        let relieved = CancellationToken::new();
+        let work = async {
+            let post = door::relieve(post).await;
+            let mut successor = None;
+            let yield_post = async {
+                successor = Some(door::next_relief(post.as_ref(), is_deserted).await);
+                relieved.cancel();
+                std::future::pending().await
+            };
+            tokio::select! {
+                _ = agent::serve(self, link, agent::Slots::OfSubmitter) => {}
+                never = yield_post => never,
+            }
+            // The successor takes the post as soon as its connection closes.
+            drop((post, successor));
+        };
+        tokio::join!(work, relieved.run_until_cancelled(connect));
         Ok(())
     }
 

@@ -48,6 +48,8 @@ pub(crate) struct Link {
 #[derive(Debug)]
 struct State {
     silence: Mutex<Duration>,
+    /// The time of the latest frame of a session. It counts the sleep of the machine too.
+    heard_at: Mutex<Option<Duration>>,
     is_cut: AtomicBool,
     closed: CancellationToken,
 }
@@ -157,6 +159,7 @@ impl State {
     fn new() -> Arc<Self> {
         Arc::new(Self {
             silence: Mutex::new(SILENCE.1),
+            heard_at: Mutex::default(),
             is_cut: AtomicBool::new(false),
             closed: CancellationToken::new(),
         })

@@ -26,6 +26,7 @@ const HEADER_BYTES: usize = 20;
 /// connection.
 const FAREWELL: u32 = u32::MAX;
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
+const DOUBT_TIME: Duration = HEARTBEAT_INTERVAL.saturating_mul(4);
 /// The size of the frames that a side keeps before it stops sending.
 const KEPT_BYTES_MAX: usize = 32 << 20;
 /// A side that only receives confirms after this many frames.
@@ -58,8 +59,6 @@ struct Incoming {
     plain: WriteHalf<DuplexStream>,
     /// What the link has yet to read of the latest frame.
     rest: Cursor<Vec<u8>>,
-    /// The time of the latest frame of this connection. It counts the sleep of the machine too.
-    heard_at: Option<Duration>,
 }
 
 /// What the receiving half tells the sending half.
@@ -75,7 +74,7 @@ impl Session {
         let (from, to) = split(plain);
         Self {
             outgoing: Outgoing { plain: from, kept: VecDeque::new(), first: 0, kept_bytes: 0 },
-            incoming: Incoming { plain: to, rest: Cursor::default(), heard_at: None },
+            incoming: Incoming { plain: to, rest: Cursor::default() },
             counts: Counts::default(),
             state,
         }
@@ -88,7 +87,7 @@ impl Session {
     ) -> Result<(), Break> {
         let Self { outgoing, incoming, counts, state } = self;
         let (reader, writer) = split(connection);
-        incoming.heard_at = None;
+        let heard_before = *state.heard_at.lock();
 
         let stuck = async {
             state.closed.cancelled().await;
@@ -103,17 +102,24 @@ impl Session {
         let Err(error) = carried else { return Ok(()) };
 
         state.is_cut.store(true, Ordering::Relaxed);
-        let has_slept = incoming.heard_at.is_some_and(|time| clock::since(time) > state.silence());
+        let heard_at = state.heard_at.lock().filter(|time| Some(*time) != heard_before);
+        let has_slept = heard_at.is_some_and(|time| clock::since(time) > state.silence());
         let is_silent = has_slept || error.kind() == io::ErrorKind::TimedOut;
         Err(Break {
             end: if is_silent { End::Silent } else { End::Closed },
-            was_answered: incoming.heard_at.is_some(),
+            was_answered: heard_at.is_some(),
         })
     }
 
     /// Resolves when this side has closed the link.
     pub(crate) async fn closed(&self) {
         self.state.closed.cancelled().await;
+    }
+
+    /// Returns a test for whether the other side has missed several heartbeats by then.
+    pub(crate) fn doubt(&self) -> impl Fn() -> bool + Send + Sync + use<> {
+        let state = self.state.clone();
+        move || state.heard_at.lock().is_none_or(|time| clock::since(time) > DOUBT_TIME)
     }
 
     pub(crate) fn silence(&self) -> Duration {
@@ -200,7 +206,7 @@ impl Incoming {
 
             let mut payload = vec![0; length as usize];
             read_slowly(&mut from, &mut payload, state.silence()).await?;
-            self.heard_at = Some(clock::now());
+            *state.heard_at.lock() = Some(clock::now());
             state.is_cut.store(false, Ordering::Relaxed);
             counts.confirmed.fetch_max(confirmed, Ordering::Relaxed);
 

@@ -249,7 +249,7 @@ impl<'a> Pool<'a> {
         // Slurm ends a step whose connection is gone, and the hosts of calls have no grace time.
         let can_reconnect = !login.is_node && !self.grace.is_zero();
         let tether = can_reconnect.then(|| Tether::new(login, self.grace, self.warn));
-        let arguments = tether.as_ref().map(Tether::arguments);
+        let arguments = tether.as_ref().map(|tether| tether.arguments(&self.status.name));
         let agent = arguments
             .as_deref()
             .map_or(self.work.agent(), |arguments| Agent::Own { arguments, path: "" });

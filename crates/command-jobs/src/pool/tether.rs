@@ -42,9 +42,12 @@ impl<'a> Tether<'a> {
     }
 
     /// Returns the arguments of the host's process.
-    pub(super) fn arguments(&self) -> String {
+    pub(super) fn arguments(&self, job: &str) -> String {
+        let own_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let seat = format!("{own_name} {job} {}", self.login.name);
+        let post = format!("{:08x}", crc32c::crc32c(seat.as_bytes()));
         let milliseconds = u64::try_from(self.grace.as_millis()).unwrap_or(u64::MAX);
-        format!("{AGENT_FLAG} {} {milliseconds}", self.name)
+        format!("{AGENT_FLAG} {} {post} {milliseconds}", self.name)
     }
 
     /// Carries `session` until its link is closed or given up, and returns the reason if there is
@@ -82,13 +85,26 @@ impl<'a> Tether<'a> {
             let outage = outage.get_or_insert_with(|| self.begin_outage(end, session.silence()));
             let attached = tokio::select! {
                 attached = timeout_at(outage.deadline, self.log_in(&program)) => attached,
-                () = session.closed() => return None,
+                () = session.closed() => {
+                    self.warn_of_commands_left(end);
+                    return None;
+                }
             };
             (shell, connection) = match attached {
                 Ok(Ok(attached)) => attached,
                 Ok(Err(refusal)) => return Some(refusal),
                 Err(_) => return Some(outage.reason.clone()),
             };
+        }
+    }
+
+    fn warn_of_commands_left(&self, end: End) {
+        if end == End::Silent {
+            (self.warn)(&format!(
+                "the run has not reached {}, whose commands go on until --reconnect has passed or \
+                 the job runs there again",
+                self.login.name
+            ));
         }
     }
 

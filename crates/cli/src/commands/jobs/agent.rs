@@ -38,9 +38,11 @@ async fn serve() -> Result<(), Failure> {
         commands.worker.stop();
     });
 
-    let milliseconds = argument(3).and_then(|text| text.parse().ok());
-    let served = match argument(2).zip(milliseconds) {
-        Some((name, grace)) => host.serve_session(&name, Duration::from_millis(grace)).await,
+    let milliseconds = argument(4).and_then(|text| text.parse().ok());
+    let served = match argument(2).zip(argument(3)).zip(milliseconds) {
+        Some(((name, post), grace)) => {
+            host.serve_session(&name, &post, Duration::from_millis(grace)).await
+        }
         None => host.serve_standard_streams().await,
     };
     served
