@@ -4,12 +4,14 @@ use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use althing::share::disk::lock_scope;
 
 /// The name of the file that the owner keeps locked.
 const LOCK: &str = "lock";
+const WAITING_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Scratch {
@@ -84,6 +86,22 @@ pub fn create_own_folder(path: &Path) -> io::Result<()> {
 
 fn is_own_folder(found: &fs::Metadata) -> bool {
     found.is_dir() && found.uid() == rustix::process::geteuid().as_raw()
+}
+
+/// Returns the free bytes of the disk of `folder`.
+pub fn room_of(folder: &Path) -> Option<u64> {
+    let disk = rustix::fs::statvfs(folder).ok()?;
+    // Some disks report no size.
+    (disk.f_blocks > 0).then(|| disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+/// Returns how much of `TMPDIR` waiting blocks may take, and how much waiting output may.
+pub(crate) fn waiting_bytes_max() -> u64 {
+    static BYTES: LazyLock<u64> = LazyLock::new(|| {
+        let quarter = room_of(&std::env::temp_dir()).map(|room| room / 4);
+        quarter.unwrap_or(u64::MAX).clamp(1, WAITING_BYTES_MAX)
+    });
+    *BYTES
 }
 
 pub(crate) fn is_full(error: &io::Error) -> bool {

@@ -43,7 +43,11 @@ fn parse_words(words: &[OsString]) -> Result<Arguments, clap::Error> {
 }
 
 fn read(matches: &ArgMatches, words: &[OsString]) -> Result<Arguments, clap::Error> {
-    Ok(with_one_store(Arguments::from_arg_matches(matches)?, matches, words))
+    let mut arguments = Arguments::from_arg_matches(matches)?;
+    if let Command::Run(run) = &mut arguments.command {
+        run.take_name_as_filter();
+    }
+    Ok(with_one_store(arguments, matches, words))
 }
 
 fn with_one_store(mut arguments: Arguments, matches: &ArgMatches, words: &[OsString]) -> Arguments {

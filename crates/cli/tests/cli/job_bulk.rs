@@ -49,6 +49,15 @@ fn a_filter_passes_more_than_the_disk_of_its_store_holds() {
 }
 
 #[test]
+#[ignore = "needs root"]
+fn the_blocks_that_wait_leave_room_for_output() {
+    let disk = SmallDisk::mount(32).expect("root mounts it");
+    let run = format!("TMPDIR={} althing run -j2 --pipe --block 2M cat", disk.path().display());
+    let (_, printed, said) = Site::new().enter(&format!("yes | head -c 90000000 | {run} | wc -c"));
+    assert_eq!(printed.trim(), "90000000", "{said}");
+}
+
+#[test]
 fn a_filter_continues_with_the_output_that_it_has_kept_or_else_starts_over() {
     for (bytes, runs_of_first) in [(1_000_000, 1), (40_000_000, 2)] {
         let site = Site::new();

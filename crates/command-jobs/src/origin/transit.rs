@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 
 use tokio::sync::watch;
 
+use crate::scratch::waiting_bytes_max;
 use crate::spool::Spool;
 
 /// A stream of this size is always stored, so that counts and messages never make a job start over.
 const SMALL_BYTES: u64 = 4 << 10;
-/// What may wait for the printer before further tasks do: bytes, and streams.
-const WAITING_MAX: (u64, usize) = (256 << 20, 128);
+/// The number of streams that may wait for the printer before further tasks do.
+const WAITING_MAX: usize = 128;
 
 pub struct Transit(watch::Sender<State>);
 
@@ -89,7 +90,7 @@ impl Transit {
 impl State {
     fn has_room_for(&self, index: u64) -> bool {
         let bytes: u64 = self.waiting.values().map(Spool::size).sum();
-        let is_near = bytes < WAITING_MAX.0 && self.waiting.len() < WAITING_MAX.1;
+        let is_near = bytes < waiting_bytes_max() && self.waiting.len() < WAITING_MAX;
         let is_awaited = self.waiting.last_key_value().is_some_and(|(last, _)| index <= last.index);
         is_near || is_awaited
     }

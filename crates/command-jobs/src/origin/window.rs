@@ -9,10 +9,10 @@ use std::path::PathBuf;
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::scratch::{Scratch, is_full};
+use crate::scratch::{Scratch, is_full, waiting_bytes_max};
 
-/// How far the reading runs ahead, unless the slots need more: bytes, and blocks.
-const AHEAD_MAX: (u64, usize) = (256 << 20, 1000);
+/// The number of blocks by which the reading runs ahead, unless the slots need more.
+const AHEAD_MAX: usize = 1000;
 
 #[derive(Default)]
 pub(super) struct Window {
@@ -94,7 +94,7 @@ impl Window {
 impl State {
     fn has_room(&self) -> bool {
         let count = self.blocks.len();
-        let is_near = count < AHEAD_MAX.1 && self.blocks.values().sum::<u64>() < AHEAD_MAX.0;
+        let is_near = count < AHEAD_MAX && self.blocks.values().sum::<u64>() < waiting_bytes_max();
         self.is_unlimited || is_near || count as i64 <= self.slots + self.slots / 2
     }
 

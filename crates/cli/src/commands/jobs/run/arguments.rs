@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use althing::jobs::{Halt, HaltOn, Threshold, is_job_name};
 use althing_command_jobs::inputs::starts_list;
+use althing_command_jobs::needs::is_command;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Arg, ArgAction, Args};
 
@@ -171,6 +172,14 @@ impl RunArguments {
     }
 
     /// Returns whether a command precedes the lists. Otherwise each input is one.
+    /// Blocks are no commands, so in `run --pipe cat` the lone word is no name.
+    pub(crate) fn take_name_as_filter(&mut self) {
+        let lacks_filter = self.blocks.splits() && !self.has_command();
+        if let Some(word) = self.name.take_if(|word| lacks_filter && is_command(word.as_bytes())) {
+            self.command.insert(0, word.into());
+        }
+    }
+
     pub(super) fn has_command(&self) -> bool {
         self.command.first().is_some_and(|word| !starts_list(word.as_encoded_bytes()))
     }

@@ -41,13 +41,17 @@ pub(super) struct BlockArguments {
 }
 
 impl BlockArguments {
+    pub(super) const fn splits(&self) -> bool {
+        self.pipe || self.pipepart
+    }
+
     /// Returns `None` if the tasks get no blocks. `slots` are those of all machines.
     pub(super) fn splitting(
         &self,
         inputs: &InputArguments,
         slots: u32,
     ) -> Result<Option<Splitting>, Failure> {
-        if !self.pipe && !self.pipepart {
+        if !self.splits() {
             let hint = "write -n COUNT, or -m for as many inputs as fit";
             return self
                 .lines
