@@ -106,7 +106,13 @@ fn a_full_store_ends_the_run_and_shrinks_when_its_job_is_deleted() {
     let (code, _, said) = cramped.enter("althing job delete hog");
     assert_eq!(code, Some(0), "{said}");
     assert!(cramped.store_bytes() < 1 << 20);
-    assert_eq!(cramped.enter("althing run echo ::: a").1, "a\n");
+    assert_eq!(cramped.enter("althing run next -- echo ::: a").1, "a\n");
+
+    for line in ["job list", "job show next", "job delete next", "job list"] {
+        cramped.disk.fill();
+        let (code, _, said) = cramped.enter(&format!("althing {line}"));
+        assert_eq!(code, Some(0), "{line}: {said}");
+    }
 }
 
 #[test]

@@ -46,7 +46,7 @@ impl Connection {
     /// It works on a full disk too, so that a job can be found and deleted.
     pub(super) async fn open(global: &GlobalArguments) -> Result<Self, Failure> {
         let connect = async |store: &Store| {
-            LocalFile::of(store).inspect(LocalFile::make_room);
+            let _room = LocalFile::of(store).map(|file| file.lend_reserve());
             global.connect_to(store).await
         };
         Self::open_with(global, connect).await
@@ -80,6 +80,9 @@ impl Connection {
                 "check the endpoints, or leave them out to use a local file; --engine URL names \
                  a database",
             ),
+            _ if LocalFile::of(&store).is_some_and(|file| file.is_full()) => {
+                failure.hint("the disk of the file is full; `althing job delete NAME` makes room")
+            }
             _ => failure,
         })?;
         // Later requests report any other error, and retry a transient one.
@@ -144,6 +147,7 @@ impl Connection {
         status: &Status,
         still_sent: &[Sent],
     ) -> Result<(), Failure> {
+        let _room = self.file.as_ref().map(LocalFile::lend_reserve);
         let job: CommandJob = self.althing.jobs(&status.name);
         job.delete().await?;
 

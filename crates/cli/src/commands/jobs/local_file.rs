@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use althing::EngineUrl;
 use althing::resolver::Store;
+use althing_command_jobs::scratch::room_of;
 use rusqlite::{Connection, OpenFlags};
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::fs::{FallocateFlags, fallocate};
 
 /// A deletion writes to the log of SQLite first, which has about half of this size.
 const RESERVE_BYTES: u64 = 8 << 20;
-/// A disk with less room counts as full, and a file with less unused room stays as it is.
+/// A file with less unused room stays as it is, and a small job needs no more.
 const LITTLE_BYTES: u64 = 1 << 20;
 /// The most data for which a file is rebuilt, which blocks all other writers.
 const REBUILT_BYTES_MAX: u64 = 32 << 20;
@@ -37,35 +38,44 @@ impl LocalFile {
 
     /// Returns the free bytes of its disk.
     pub(super) fn room(&self) -> Option<u64> {
-        let disk = statvfs(self.path.parent()?).ok()?;
-        // Some disks report no size.
-        (disk.f_blocks > 0).then(|| disk.f_bavail.saturating_mul(disk.f_frsize))
+        room_of(self.path.parent()?)
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.room().is_some_and(|room| room < LITTLE_BYTES / 4)
     }
 
     /// Sets room aside for a deletion, and lets a new file shrink later. It blocks.
     pub(super) fn prepare(&self) {
-        let path = self.reserve_path();
-        let reserved = fs::metadata(&path).map_or(0, |found| found.len());
-        let wanted = RESERVE_BYTES.min(self.room().unwrap_or(0).saturating_add(reserved) / 2);
-        if wanted > reserved
-            && let Ok(file) = File::options().append(true).create(true).open(&path)
-        {
-            let _ = fallocate(file, FallocateFlags::empty(), 0, wanted);
-        }
-
+        self.reserve(|all| all / 2);
         let _ = open(&self.path).and_then(|database| allow_shrinking(&database, LITTLE_BYTES));
     }
 
-    /// Frees the room of [`Self::prepare`] if the disk is full.
-    pub(super) fn make_room(&self) {
-        if self.room().is_some_and(|room| room < RESERVE_BYTES / 2) {
-            let _ = fs::remove_file(self.reserve_path());
-        }
+    /// Frees the reserve of a disk that has little room, until the result is dropped.
+    pub(super) fn lend_reserve(&self) -> impl Send + use<> {
+        let is_tight = self.room().is_some_and(|room| room < RESERVE_BYTES);
+        let is_lent = is_tight && fs::remove_file(self.reserve_path()).is_ok();
+
+        let take_back = |file: Self| file.reserve(|all| all.saturating_sub(LITTLE_BYTES));
+        is_lent.then(|| scopeguard::guard(self.clone(), take_back))
     }
 
     /// Gives the room of deleted jobs back to the disk. It blocks.
     pub(super) fn shrink(&self) {
         let _ = open(&self.path).and_then(|database| shrink(&database));
+    }
+
+    /// `share` says how much of all the room, with the present reserve, it may take.
+    fn reserve(&self, share: impl FnOnce(u64) -> u64) {
+        let path = self.reserve_path();
+        let reserved = fs::metadata(&path).map_or(0, |found| found.len());
+        let wanted = RESERVE_BYTES.min(share(self.room().unwrap_or(0).saturating_add(reserved)));
+
+        if wanted > reserved
+            && let Ok(file) = File::options().append(true).create(true).open(&path)
+        {
+            let _ = fallocate(file, FallocateFlags::empty(), 0, wanted);
+        }
     }
 
     fn reserve_path(&self) -> PathBuf {
