@@ -51,6 +51,22 @@ fn the_results_of_an_older_script_stay_only_on_request() {
 }
 
 #[test]
+fn other_blocks_are_another_job() {
+    for mode in ["--pipe", "--pipepart"] {
+        let site = Site::new();
+        site.bash("printf 'id\\n1\\n2\\n' >a; printf 'id\\n3\\n4\\n' >b");
+        let script = "[ {#} = 1 -o -e go ] || { sleep 1; touch waits; sleep 999; }; tail -n 1";
+        let line = |file| format!("althing run -j1 {mode} -a {file} --header : -N1 '{script}'");
+        site.interrupt(&line("a"));
+        site.bash("touch go");
+
+        assert_eq!(site.enter(&line("b")), (Some(0), "3\n4\n".to_owned(), String::new()));
+        let (_, printed, said) = site.enter(&line("a"));
+        assert!(printed == "1\n2\n" && said.contains("continues its earlier run"), "{said}");
+    }
+}
+
+#[test]
 fn other_inputs_are_another_job_and_leave_the_interrupted_one_alone() {
     let site = Site::new();
     let run =

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 use std::fs::{File, Metadata};
-use std::io::{self, Read, Seek as _, SeekFrom};
+use std::io::{self, BufRead as _, BufReader, Read, Seek as _, SeekFrom};
 use std::ops::Range;
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -32,6 +32,7 @@ use crate::{Invalid, Warn};
 /// stream for whole, or its last block would differ from that of a second run.
 const SIGNAL_DELAY: Duration = Duration::from_millis(200);
 const HEADER_BYTES_MAX: usize = 16 << 20;
+const START_BYTES_MAX: usize = 64 << 10;
 /// The last bytes of a file tell one that has grown from one that is written anew.
 const TAIL_BYTES: u64 = 4096;
 /// The number of blocks that wait for their submission: of a stream, and of files.
@@ -70,6 +71,8 @@ struct Source {
     path: PathBuf,
     file: Arc<File>,
     header: OnceLock<Vec<u8>>,
+    /// What [`Blocks::fingerprint`] has read of a stream.
+    start: OnceLock<Vec<u8>>,
     /// `None` for a stream.
     stamp: Option<Stamp>,
 }
@@ -101,6 +104,26 @@ impl Blocks {
             share: OnceLock::new(),
             large_record: Once::new(),
         })
+    }
+
+    /// Returns a checksum of how the data is cut, and of the versions of the files or the first
+    /// record of the stream. It blocks until that has come.
+    pub fn fingerprint(&self) -> Result<u32, Invalid> {
+        let Splitting { records, size, header_lines, .. } = &self.splitting;
+        // A count of blocks depends on the machines.
+        let size = Some(size).filter(|size| !matches!(size, BlockSize::Count(_)));
+        let mut checksum = crc32c(format!("{records:?} {size:?} {header_lines}").as_bytes());
+
+        for source in &self.sources {
+            let version = match &source.stamp {
+                Some(stamp) => format!("{:?} {}", source.path, stamp.identity()).into_bytes(),
+                None => source.read_start(&self.splitting).map_err(|error| {
+                    Invalid::new(format!("cannot read {:?}", source.path)).cause(error)
+                })?,
+            };
+            checksum = crc32c_append(checksum, &version);
+        }
+        Ok(checksum)
     }
 
     pub(super) const fn is_stream(&self) -> bool {
@@ -177,7 +200,8 @@ impl Blocks {
         finished: Option<&HashSet<u64>>,
         emit: Emit<'_>,
     ) -> io::Result<()> {
-        let mut cutter = Cutter::new(&*source.file);
+        let start = source.start.get().map_or(&[][..], Vec::as_slice);
+        let mut cutter = Cutter::new(start.chain(&*source.file));
         let mut compression = self.check_encoding(cutter.peek()?)?;
         let header = self.read_header(source, &mut cutter)?;
         let mut start = header.len() as u64;
@@ -220,8 +244,7 @@ impl Blocks {
         let mut cutter = Cutter::new(from(0)?);
         let mut compression = self.check_encoding(cutter.peek()?)?;
         let header = self.read_header(source, &mut cutter)?;
-        let identity =
-            format!("{} {}.{}", stamp.size, stamp.found.mtime(), stamp.found.mtime_nsec());
+        let identity = stamp.identity();
         let mut start = header.len() as u64;
         while start < stamp.size {
             let mut end = start;
@@ -325,7 +348,30 @@ impl Source {
                 .cause(error)
                 .hint("name a file with -a, or write --pipe")
         })?;
-        Ok(Self { path, file: Arc::new(file), header: OnceLock::new(), stamp })
+        Ok(Self {
+            path,
+            file: Arc::new(file),
+            header: OnceLock::new(),
+            start: OnceLock::new(),
+            stamp,
+        })
+    }
+
+    /// Returns the header and the first record, or their start.
+    fn read_start(&self, splitting: &Splitting) -> io::Result<Vec<u8>> {
+        let end = splitting.records.end.last().copied().unwrap_or(b'\n');
+        let mut reader = BufReader::with_capacity(START_BYTES_MAX, &*self.file);
+
+        let mut first = Vec::new();
+        let mut limited = (&mut reader).take(START_BYTES_MAX as u64);
+        for _ in 0..=splitting.header_lines {
+            if limited.read_until(end, &mut first)? == 0 {
+                break;
+            }
+        }
+
+        self.start.get_or_init(|| [&first, reader.buffer()].concat());
+        Ok(first)
     }
 
     /// A log may grow meanwhile.
@@ -341,6 +387,10 @@ impl Source {
 }
 
 impl Stamp {
+    fn identity(&self) -> String {
+        format!("{} {}.{}", self.size, self.found.mtime(), self.found.mtime_nsec())
+    }
+
     fn of(mut file: &File) -> io::Result<Self> {
         let found = file.metadata()?;
         let size = if found.is_file() { found.len() } else { file.seek(SeekFrom::End(0))? };

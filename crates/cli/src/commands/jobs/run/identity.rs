@@ -14,6 +14,7 @@ use althing_command_jobs::scratch::create_own_folder;
 use althing_command_jobs::stored::{CommandJob, Description};
 use althing_process::signals::exit_code;
 use rustix::process::{Signal, geteuid};
+use tokio::task::block_in_place;
 use tokio::time::timeout;
 
 use super::RunArguments;
@@ -56,7 +57,11 @@ impl Identity {
         let description = &draft.setting.description;
         let label = if arguments.has_command() { label_of(description) } else { "commands".into() };
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let owner = format!("{}@{host}", geteuid().as_raw());
+        let mut owner = format!("{}@{host}", geteuid().as_raw());
+        // Blocks are compared only as they are cut, when it is too late for another job.
+        if let Data::Blocks(blocks) = &draft.data {
+            owner += &format!(" {}", block_in_place(|| blocks.fingerprint())?);
+        }
         let prefix = format!("{label}-{:08x}-", description.checksum(&owner));
 
         let (claim, starts_over) = match find_earlier(connection, &prefix, arguments, draft).await?

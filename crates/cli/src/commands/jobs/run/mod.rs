@@ -253,7 +253,12 @@ impl<'a> Run<'a> {
             self.is_submitted.set(submitted.is_ok());
             submitted.map_err(|failure: Failure| {
                 let is_conflict = failure.hint.as_deref() == Some(althing::jobs::CONFLICT_HINT);
-                if is_conflict { failure.hint(REPLACE_HINT) } else { failure }
+                match is_conflict {
+                    true if self.identity.is_named() => failure.hint(REPLACE_HINT),
+                    true => failure
+                        .hint("an earlier run of this line had other data; --replace starts over"),
+                    false => failure,
+                }
             })
         };
         if !self.arguments.detach {
