@@ -24,19 +24,26 @@ const PROVIDED: &str = "_ BASH BASHPID EUID HOSTNAME IFS LINENO OLDPWD OSTYPE PP
 /// The programs whose first argument is a script, without the number of their version.
 const INTERPRETERS: &str = "Rscript bash dash julia lua node perl php python ruby sh zsh";
 
-/// Returns the words of the command that name programs or scripts by their paths.
+/// Returns the paths of the programs and scripts that the command names.
 pub fn scripts(description: &Description) -> Vec<Text> {
     let words = description.command.iter().flat_map(|it| it.0.split(u8::is_ascii_whitespace));
     let mut follows_interpreter = false;
-    let is_script = |word: &&[u8]| {
+    let path_of = |word: &[u8]| {
         let program = String::from_utf8_lossy(word);
         let program = program.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.');
         let is_interpreter = INTERPRETERS.split(' ').any(|it| Path::new(program).ends_with(it));
-        std::mem::replace(&mut follows_interpreter, is_interpreter)
-            || word.contains(&b'/') && find_own_program(word).is_some()
+        match std::mem::replace(&mut follows_interpreter, is_interpreter) {
+            true => Some(Text(word.into())),
+            false => find_own_program(word).map(Text::of_path),
+        }
     };
-    let plain = words.filter(|word| !word.is_empty() && !word.starts_with(b"-"));
-    plain.filter(is_script).map(|word| Text(word.into())).collect()
+    words.filter(|word| !word.is_empty() && !word.starts_with(b"-")).filter_map(path_of).collect()
+}
+
+/// Returns each word of the command that could be the path of a file.
+pub fn possible_paths(description: &Description) -> Vec<Text> {
+    let whole = description.command.iter().map(|word| &word.0[..]);
+    whole.clone().chain(whole.flat_map(words)).map(|word| Text(word.into())).collect()
 }
 
 /// Returns the file that runs for `name` in `folder`. `path` replaces this process's `PATH`.

@@ -35,17 +35,21 @@ fn the_same_line_runs_only_the_failed_tasks_and_those_of_edited_files() {
 
 #[test]
 fn the_results_of_an_older_script_stay_only_on_request() {
-    for (command, option, printed) in
-        [("sh -e tool", "--resume", "old a"), ("./tool", "--replace", "new a")]
-    {
+    for (command, option, printed) in [
+        ("sh -e tool", "--resume", "old a"),
+        ("./tool", "--replace", "new a"),
+        ("tool", "--replace", "new a"),
+        ("'sh -s {} <tool'", "--resume", "old a"),
+    ] {
         let site = Site::new();
         site.bash("echo 'echo old $1; test $1 != b' >tool; chmod +x tool");
-        let run = |option| site.enter(&format!("althing run {option} {command} ::: a b"));
+        let run =
+            |option| site.enter(&format!("PATH=$PATH:$PWD althing run {option} {command} ::: a b"));
         assert_eq!(run("").0, Some(1));
 
         site.bash("echo 'echo new $1' >tool");
         let (code, _, said) = run("");
-        assert!(code == Some(2) && said.contains("older version of its script"), "{said}");
+        assert!(code == Some(2) && said.contains("from an older version of"), "{said}");
         assert_eq!(run(option).1, format!("{printed}\nnew b\n"));
     }
 }

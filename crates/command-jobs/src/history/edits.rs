@@ -18,6 +18,19 @@ pub fn stamp_of(input: &Input, folder: &Path) -> Option<u32> {
 }
 
 impl History {
+    /// Returns all tasks that are done, if one of the `paths` was edited after the job had finished.
+    pub fn older_than(&self, paths: Vec<Text>) -> Vec<Stale> {
+        let end = self.times().map(|time| time.end).max_by(f64::total_cmp);
+        let paths = vec![paths];
+        let is_edited =
+            |(_, file): &(&Text, Metadata)| end.is_some_and(|end| change_time(file) > end);
+        let edited = files_of(&paths, Path::new("")).find(is_edited).filter(|_| self.has_finished);
+        let Some((path, _)) = edited else { return Vec::new() };
+
+        let done = (0..).zip(&self.tasks).filter(|(_, task)| task.state == State::Done);
+        done.map(|(index, _)| Stale { index, path: path.clone() }).collect()
+    }
+
     pub fn edited(&self) -> Vec<Stale> {
         let activity = self.activity();
         let here = Path::new("");

@@ -90,7 +90,7 @@ impl Rules {
                 // What is above a link is not above its name.
                 Component::ParentDir if has_name => {
                     return Err(Invalid::new(format!("{path:?} has `..` in its middle"))
-                        .hint("pass the path that `realpath` prints"));
+                        .hint("pass the path that `realpath --relative-to=.` prints"));
                 }
                 Component::ParentDir => drop(whole.pop()),
                 Component::CurDir => {}

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use althing_command_jobs::history::{Demand, HeldBack, History};
 use althing_command_jobs::inputs::{Inputs, Opened, Reader, Sources};
+use althing_command_jobs::needs::possible_paths;
 use althing_command_jobs::origin::{Blocks, Earlier, Origin};
 use althing_command_jobs::sent::Paths;
 use althing_command_jobs::stored::{Description, Parameters};
@@ -154,6 +155,9 @@ impl Draft {
             }
             history.retire(&staleness.retired);
             origin.retire(&staleness.retired);
+            if !identity.is_named() {
+                staleness.kept.extend(history.older_than(possible_paths(&setting.description)));
+            }
             setting.began = history.unfinished_since().unwrap_or(setting.began);
         }
 

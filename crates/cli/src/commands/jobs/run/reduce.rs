@@ -28,7 +28,7 @@ pub(super) async fn reduce(script: &str, mut gathered: &File) -> Result<Outcome,
         runner.run_with_own_input(&mut command, [Capture::Inherit; 2], stops.reach(1)).await
     };
     let failure = Failure::new(Kind::Other, "the command of --reduce has failed")
-        .hint("correct it, and repeat with --resume, which uses the stored output");
+        .hint("correct it, and repeat with --resume");
     // `sort | head` ends the first command with SIGPIPE.
     let successes = [Some(0), Some(exit_code(Signal::PIPE).into())];
     match (run.await, stops.signal()) {
