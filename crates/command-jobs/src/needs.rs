@@ -40,10 +40,18 @@ pub fn scripts(description: &Description) -> Vec<Text> {
     words.filter(|word| !word.is_empty() && !word.starts_with(b"-")).filter_map(path_of).collect()
 }
 
-/// Returns each word of the command that could be the path of a file.
-pub fn possible_paths(description: &Description) -> Vec<Text> {
-    let whole = description.command.iter().map(|word| &word.0[..]);
-    whole.clone().chain(whole.flat_map(words)).map(|word| Text(word.into())).collect()
+/// Returns the existing files that the command names, except after `>`.
+pub fn named_files(description: &Description) -> Vec<Text> {
+    let mut paths = BTreeSet::new();
+    for word in &description.command {
+        paths.insert(&word.0[..]);
+        for (number, part) in word.0.split(|byte| *byte == b'>').enumerate() {
+            paths.extend(words(part).skip(usize::from(number > 0)));
+        }
+    }
+
+    let files = paths.into_iter().map(|path| Text(path.into()));
+    files.filter(|path| path.as_path().is_file()).take(NAMES_MAX).collect()
 }
 
 /// Returns the file that runs for `name` in `folder`. `path` replaces this process's `PATH`.

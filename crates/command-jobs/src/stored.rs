@@ -97,6 +97,9 @@ pub struct Parameters {
     pub common_stamp: Option<u32>,
     /// Stands for the version of the scripts that the command names.
     pub scripts_stamp: Option<u32>,
+    /// The files that the command names, as far as they existed when the latest run began.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub named_files: Vec<Text>,
     pub block_bytes: Option<u64>,
     /// The start of the latest run that found the job absent or finished, as Unix time in seconds.
     pub began: Option<f64>,

@@ -55,6 +55,17 @@ fn the_results_of_an_older_script_stay_only_on_request() {
 }
 
 #[test]
+fn a_new_file_or_an_emptied_log_is_no_edit() {
+    let site = Site::new();
+    site.bash("touch ran");
+    let line = "althing run 'echo {} >> ran; [ {} = a -o -e mended ]' ::: a b";
+    assert_eq!(site.enter(line).0, Some(1));
+
+    site.bash(": >ran; touch mended");
+    assert_eq!((site.enter(line).0, &*site.file("ran")), (Some(0), "b\n"));
+}
+
+#[test]
 fn other_blocks_are_another_job() {
     for mode in ["--pipe", "--pipepart"] {
         let site = Site::new();

@@ -75,6 +75,7 @@ impl TaskArguments {
             resources,
             common_stamp: description.files.as_ref().map(|it| it.common_stamp()),
             scripts_stamp: stamp_of(&vec![needs::scripts(description)], Path::new("")),
+            named_files: needs::named_files(description),
             block_bytes,
             cleans_up: files.cleans_up(),
             rest: files.rest_policy(),

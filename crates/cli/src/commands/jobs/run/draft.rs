@@ -6,7 +6,6 @@ use std::time::SystemTime;
 
 use althing_command_jobs::history::{Demand, HeldBack, History};
 use althing_command_jobs::inputs::{Inputs, Opened, Reader, Sources};
-use althing_command_jobs::needs::possible_paths;
 use althing_command_jobs::origin::{Blocks, Earlier, Origin};
 use althing_command_jobs::sent::Paths;
 use althing_command_jobs::stored::{Description, Parameters};
@@ -143,7 +142,8 @@ impl Draft {
             Some(status) => History::read(&job, status).await?,
             None => None,
         };
-        let retired = status.as_ref().map(|it| Parameters::of(it).retired).unwrap_or_default();
+        let Parameters { retired, named_files, .. } =
+            status.as_ref().map(Parameters::of).unwrap_or_default();
         let mut staleness = Staleness::new(retired);
         staleness.kept = std::mem::take(&mut earlier.changed);
 
@@ -156,7 +156,7 @@ impl Draft {
             history.retire(&staleness.retired);
             origin.retire(&staleness.retired);
             if !identity.is_named() {
-                staleness.kept.extend(history.older_than(possible_paths(&setting.description)));
+                staleness.kept.extend(history.older_than(named_files));
             }
             setting.began = history.unfinished_since().unwrap_or(setting.began);
         }
