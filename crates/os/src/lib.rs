@@ -18,3 +18,7 @@ pub const CONTINUOUS_CLOCK: ClockId = cfg_select! {
 
 /// The program that opens a URL in the user's browser.
 pub const URL_OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
+
+/// What starts the path of a Unix socket that only the processes of this machine look for. An
+/// abstract name of Linux needs no disk, and goes with its process.
+pub const LOCAL_SOCKET_PREFIX: &str = if cfg!(target_os = "linux") { "\0" } else { "/tmp/" };

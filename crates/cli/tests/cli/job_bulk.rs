@@ -63,8 +63,8 @@ fn a_filter_continues_with_the_output_that_it_has_kept_or_else_starts_over() {
         let site = Site::new();
         site.bash("seq 3 >in");
         let script = format!(
-            "read n; echo $n >>ran; [ $n != 3 -o -e go ] || {{ until althing job list | grep -qw 2; \
-             do sleep 0.1; done; touch waits; sleep 99; }}; yes $n | head -c {bytes}"
+            "read n; echo $n >>ran; [ $n != 3 -o -e go ] || {{ until althing job list | \
+             grep -qw 2; do sleep 0.1; done; touch waits; sleep 99; }}; yes $n | head -c {bytes}"
         );
         let line = format!("althing run -j1 --pipe -N1 -- '{script}' <in >out");
         site.interrupt(&line);

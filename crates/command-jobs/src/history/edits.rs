@@ -18,7 +18,7 @@ pub fn stamp_of(input: &Input, folder: &Path) -> Option<u32> {
 }
 
 impl History {
-    /// Returns all tasks that are done, if one of the `paths` was edited after the job had finished.
+    /// Returns all tasks that are done, if one of the `paths` was edited since the job finished.
     pub fn older_than(&self, paths: Vec<Text>) -> Vec<Stale> {
         let end = self.times().map(|time| time.end).max_by(f64::total_cmp);
         let paths = vec![paths];

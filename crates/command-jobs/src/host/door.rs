@@ -9,6 +9,8 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use althing_macros::compile_once;
+use althing_os::LOCAL_SOCKET_PREFIX;
 use rustix::process::geteuid;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, copy, split};
 use tokio::net::{UnixListener, UnixStream};
@@ -24,7 +26,7 @@ const RELIEF_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Connects the standard streams to the session with this name. Fails if it has ended.
-#[althing_macros::compile_once]
+#[compile_once]
 pub async fn attach(name: &str) -> io::Result<()> {
     let socket = UnixStream::connect(path_of(name)).await?;
     require_same_user(&socket)?;
@@ -46,7 +48,8 @@ pub(super) async fn relieve(post: &str) -> Option<Door> {
     Door::open(post).ok()
 }
 
-/// Resolves when a later worker asks while `is_deserted` holds. That waits until the result is dropped.
+/// Resolves when a later worker asks while `is_deserted` holds. That waits until the result is
+/// dropped.
 pub(super) async fn next_relief(post: Option<&Door>, is_deserted: impl Fn() -> bool) -> UnixStream {
     let Some(post) = post else { return pending().await };
     loop {
@@ -57,8 +60,8 @@ pub(super) async fn next_relief(post: Option<&Door>, is_deserted: impl Fn() -> b
     }
 }
 
-/// Carries `session` over the `first` connection and any later one. Returns when the link is closed,
-/// or has had no connection for the `grace` time.
+/// Carries `session` over the `first` connection and any later one. Returns when the link is
+/// closed, or has had no connection for the `grace` time.
 pub(super) async fn keep_connected(
     mut session: Session,
     first: impl AsyncRead + AsyncWrite,
@@ -128,10 +131,8 @@ impl Drop for Door {
     }
 }
 
-/// An abstract socket of Linux needs no disk, and goes with its process.
 fn path_of(name: &str) -> PathBuf {
-    let start = if cfg!(target_os = "linux") { "\0" } else { "/tmp/" };
-    format!("{start}althing-link-{name}").into()
+    format!("{LOCAL_SOCKET_PREFIX}althing-link-{name}").into()
 }
 
 fn require_same_user(socket: &UnixStream) -> io::Result<()> {

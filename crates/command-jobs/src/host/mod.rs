@@ -30,8 +30,8 @@ use crate::link::{Link, Mode, standard_streams};
 use crate::resources::Declared;
 use crate::sent::FileSettings;
 
-/// The argument of a process that calls [`Host::serve_standard_streams`]. With two names and a number
-/// of milliseconds after it, that calls [`Host::serve_session`].
+/// The argument of a process that calls [`Host::serve_standard_streams`]. With two names and a
+/// number of milliseconds after it, that calls [`Host::serve_session`].
 pub const AGENT_FLAG: &str = "--run-tasks-from-input";
 /// The argument of a process that calls [`attach`], before the name.
 pub const ATTACH_FLAG: &str = "--attach-to-tasks";

@@ -146,8 +146,9 @@ impl Outgoing {
             to.flush().await?;
 
             self.forget_up_to(counts.confirmed.load(Ordering::Relaxed));
+            let has_room = self.kept_bytes < KEPT_BYTES_MAX;
             count = tokio::select! {
-                read = self.plain.read(&mut buffer), if self.kept_bytes < KEPT_BYTES_MAX => match read? {
+                read = self.plain.read(&mut buffer), if has_room => match read? {
                     0 => break,
                     count => count,
                 },
@@ -228,7 +229,7 @@ mod tests {
     use super::*;
     use crate::link::{Link, Mode};
 
-    /// Connects both sessions until `bytes` have passed in one direction, and loses what is under way.
+    /// Connects both sessions until `bytes` have passed one way, and loses what is under way.
     async fn connect(near: &mut Session, far: &mut Session, bytes: u64) -> bool {
         let (near_end, near_wire) = duplex(5000);
         let (far_end, far_wire) = duplex(5000);

@@ -1,7 +1,7 @@
 //! Connects a host again after its connection has broken, so that its tasks go on.
 //!
-//! A silent connection says nothing of the host, so the run waits for the whole grace time. A closed
-//! one mostly means that the host's side has ended, so it gets one lease.
+//! A silent connection says nothing of the host, so the run waits for the whole grace time. A
+//! closed one mostly means that the host's side has ended, so it gets one lease.
 
 use std::time::Duration;
 

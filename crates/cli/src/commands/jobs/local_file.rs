@@ -106,7 +106,7 @@ fn shrink(database: &Connection) -> rusqlite::Result<()> {
     database.pragma(None, "wal_checkpoint", "truncate", |_| Ok(()))
 }
 
-/// Returns whether the file can shrink. To that end it rebuilds one with at most `bytes_max` of data.
+/// Returns whether the file can shrink. To that end it rebuilds one with data up to `bytes_max`.
 fn allow_shrinking(database: &Connection, bytes_max: u64) -> rusqlite::Result<bool> {
     if number(database, "auto_vacuum")? == INCREMENTAL {
         return Ok(true);
@@ -114,7 +114,8 @@ fn allow_shrinking(database: &Connection, bytes_max: u64) -> rusqlite::Result<bo
 
     let pages = number(database, "page_count")?.saturating_sub(number(database, "freelist_count")?);
     // A rebuild can renumber the rows of an application's tables.
-    let others = "SELECT 1 FROM sqlite_schema WHERE tbl_name NOT GLOB 'althing_*' AND tbl_name NOT GLOB 'sqlite_*'";
+    let others = "SELECT 1 FROM sqlite_schema WHERE tbl_name NOT GLOB 'althing_*'
+                     AND tbl_name NOT GLOB 'sqlite_*'";
     if pages * number(database, "page_size")? > bytes_max || database.prepare(others)?.exists([])? {
         return Ok(false);
     }

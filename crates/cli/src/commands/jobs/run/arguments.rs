@@ -171,7 +171,6 @@ impl RunArguments {
         self.resume || self.resume_failed
     }
 
-    /// Returns whether a command precedes the lists. Otherwise each input is one.
     /// Blocks are no commands, so in `run --pipe cat` the lone word is no name.
     pub(crate) fn take_name_as_filter(&mut self) {
         let lacks_filter = self.blocks.splits() && !self.has_command();
@@ -180,6 +179,7 @@ impl RunArguments {
         }
     }
 
+    /// Returns whether a command precedes the lists. Otherwise each input is one.
     pub(super) fn has_command(&self) -> bool {
         self.command.first().is_some_and(|word| !starts_list(word.as_encoded_bytes()))
     }

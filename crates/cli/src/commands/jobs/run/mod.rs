@@ -379,7 +379,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Returns how much of the output of blocks the engine gets, so that a further run need not make it.
+/// Returns how much of the output of blocks the engine gets, for a further run to print.
 fn output_allowance(connection: &Connection, identity: &Identity) -> u64 {
     let wanted = if identity.is_named() { u64::MAX } else { UNNAMED_OUTPUT_BYTES_MAX };
     let room = connection.file.as_ref().and_then(LocalFile::room);
