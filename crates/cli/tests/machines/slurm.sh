@@ -16,6 +16,15 @@ salloc -N2 --exclusive althing run steps --slurm -j2 -N0 -- \
     'export HOME_NODE=$HOSTNAME; srun bash -c "[ \$HOSTNAME = \$HOME_NODE ] && touch /srv/step-\$ALTHING_SEQ &&
         until ls /srv/step-{1..4} &>/dev/null; do sleep 0.2; done"' ::: {1..4}
 
+: A run that outlives its allocation ends.
+job=$(sbatch --parsable -N2 -o /dev/null --wrap 'sleep 999')
+eventually eval '[ "$(squeue -h -t R -o %i)" = $job ]'
+SLURM_JOB_ID=$job althing run outlived --slurm -- sleep ::: 999 2>log &
+eventually runs 2
+scancel "$job"
+exits 1 wait $!
+grep 'its allocation has ended' log
+
 : Each granted GPU gets a task, however the allocation has asked for it.
 for request in '--gpus=4 --exclusive' '-n4 --gpus-per-task=1' '--gres=gpu:2 -c2 --mem-per-gpu=1G'; do
     salloc -N2 $request althing run gpus --replace --slurm --gpus 1 -N0 -- \

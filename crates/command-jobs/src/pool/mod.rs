@@ -217,6 +217,10 @@ impl<'a> Pool<'a> {
                     seats.set(name, State::Unfit(reason));
                     break;
                 }
+                Ending::Unreachable(reason) if login.is_node && slurm::says_ended(&reason) => {
+                    seats.set(name, State::Unfit("its allocation has ended".to_owned()));
+                    break;
+                }
                 Ending::Unreachable(reason) => {
                     let text = format!("cannot reach {name}, and tries again: {reason}");
                     seats.set(name, State::Unreachable { tries, reason });

@@ -29,6 +29,11 @@ pub(super) fn own_job() -> Option<String> {
     env::var("SLURM_JOB_ID").ok()
 }
 
+/// Returns whether this complaint of `srun` means that its job is over.
+pub(super) fn says_ended(complaint: &str) -> bool {
+    complaint.contains("Expired or invalid job")
+}
+
 /// Asks Slurm for the nodes of a job that runs.
 pub(super) async fn nodes_of(job: &str) -> Result<Vec<Login>, String> {
     let listing = ask("scontrol", &["--details", "show", "job", job]).await?;
