@@ -21,10 +21,10 @@ use tokio::time::{sleep, timeout};
 use super::frames::{BYTES_MAX, HEARTBEAT_INTERVAL, read_slowly};
 use super::{End, State};
 
-const HEADER_BYTES: usize = 20;
+const HEADER_BYTES: usize = 24;
 /// The length that says that the link is closed, so that the other side waits for no further
 /// connection.
-const FAREWELL: u32 = u32::MAX;
+const FAREWELL: u64 = u64::MAX;
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 const DOUBT_TIME: Duration = HEARTBEAT_INTERVAL.saturating_mul(4);
 /// The size of the frames that a side keeps before it stops sending.
@@ -136,7 +136,7 @@ impl Outgoing {
         let mut buffer = vec![0; BYTES_MAX];
         let mut count = 0;
         loop {
-            let frame = self.frame(count as u32, &buffer[..count], counts);
+            let frame = self.frame(count as u64, &buffer[..count], counts);
             if count == 0 {
                 to.write_all(&frame).await?;
             } else {
@@ -160,7 +160,7 @@ impl Outgoing {
         to.flush().await
     }
 
-    fn frame(&self, length: u32, payload: &[u8], counts: &Counts) -> Vec<u8> {
+    fn frame(&self, length: u64, payload: &[u8], counts: &Counts) -> Vec<u8> {
         let number = self.first + self.kept.len() as u64;
         let received = counts.received.load(Ordering::Relaxed);
         [&length.to_be_bytes()[..], &number.to_be_bytes(), &received.to_be_bytes(), payload]
@@ -189,19 +189,15 @@ impl Incoming {
             // After this side has closed the link, the sending half says farewell.
             let _ = self.plain.write_all_buf(&mut self.rest).await;
 
-            let header = async {
-                io::Result::Ok((
-                    from.read_u32().await?,
-                    from.read_u64().await?,
-                    from.read_u64().await?,
-                ))
-            };
-            let (length, number, confirmed) = timeout(state.silence(), header).await??;
+            let mut header = [0; HEADER_BYTES];
+            read_slowly(&mut from, &mut header, state.silence()).await?;
+            let [length, number, confirmed] =
+                std::array::from_fn(|at| u64::from_be_bytes(header.as_chunks().0[at]));
             let expected = counts.received.load(Ordering::Relaxed);
             if length == FAREWELL {
                 return Ok(());
             }
-            if length as usize > BYTES_MAX || number > expected {
+            if length > BYTES_MAX as u64 || number > expected {
                 return Err(io::ErrorKind::InvalidData.into());
             }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing::jobs::{Failed, Task};
-use althing_process::blocking;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -261,9 +260,9 @@ impl Dispatcher {
         output.token = task.token.number();
         let description = &self.site.plan().description;
         if failure.is_none() && description.runs_in_place() {
-            let input = task.input.clone();
-            let folder = description.folder.clone();
-            output.inputs_stamp = blocking(move || stamp_of(&input, folder.as_path())).await;
+            // It blocks no more than the start of a command in that folder, and a thread costs a
+            // short task a tenth of its time.
+            output.inputs_stamp = stamp_of(&task.input, description.folder.as_path());
         }
 
         let name_bytes = output.matches.iter().map(Text::stored_size).sum();
@@ -282,9 +281,10 @@ impl Dispatcher {
     }
 
     async fn wait_for_turn(&self, task: &Task<Input>) -> TaskResult<()> {
-        if let Some(submitter) = &self.submitter {
+        let transit = self.submitter.as_ref().map(|submitter| &submitter.origin.transit);
+        if let Some(transit) = transit.filter(|transit| transit.is_used()) {
             // The printer can wait for a task that has gone back, and that needs this slot.
-            let room = timeout(YIELD_TIME, submitter.origin.transit.room_for(task.index));
+            let room = timeout(YIELD_TIME, transit.room_for(task.index));
             room.await.map_err(|_| Failed::release())?;
         }
 
