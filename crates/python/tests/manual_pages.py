@@ -57,7 +57,7 @@ def steps(page: str) -> list[SavedFile | Exchange]:
 
 def _exchanges(terminal: str, text: str, remarks: list[str]) -> list[Exchange]:
     found: list[Exchange] = []
-    for line in text.replace("\\\n", "").splitlines():
+    for line in re.sub(r"(?<!\^)\\\n", "", text).splitlines():
         if line.startswith("$ ") or line in KEYS:
             found.append(Exchange(terminal, line.removeprefix("$ "), remarks))
         elif found:

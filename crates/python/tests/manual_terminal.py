@@ -2,6 +2,7 @@
 
 import os
 import re
+import resource
 import signal
 import subprocess
 import time
@@ -24,7 +25,13 @@ class Terminal:
         variables = variables | {"PS1": _PROMPT, "TERM": "dumb", "NO_COLOR": "1"}
         options = ["--norc", "--noprofile", "--noediting", "+H"]
         self._shell = pexpect.spawn(
-            "bash", options, cwd=str(folder), env=variables, echo=False, encoding="utf-8"
+            "bash",
+            options,
+            cwd=str(folder),
+            env=variables,
+            echo=False,
+            encoding="utf-8",
+            preexec_fn=_allow_quitting,
         )
         self._shell.expect_exact(_PROMPT)
         self._mask = mask
@@ -90,6 +97,12 @@ class Terminal:
 
         parts = ["(?:.*\n)*?" if it == "...\n" else re.escape(it) for it in normal(exchange.output)]
         return re.fullmatch("".join(parts), "".join(normal(printed))) is not None
+
+
+def _allow_quitting() -> None:
+    """A test run in the background ignores SIGQUIT, and a core file would take long to write."""
+    signal.signal(signal.SIGQUIT, signal.SIG_DFL)
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 
 
 def _started_in(session: int) -> set[int]:
