@@ -254,9 +254,10 @@ impl<'a> Pool<'a> {
         let can_reconnect = !login.is_node && !self.grace.is_zero();
         let tether = can_reconnect.then(|| Tether::new(login, self.grace, self.warn));
         let arguments = tether.as_ref().map(|tether| tether.arguments(&self.status.name));
-        let agent = arguments
-            .as_deref()
-            .map_or(self.work.agent(), |arguments| Agent::Own { arguments, path: "" });
+        let agent = match &arguments {
+            Some(arguments) => Agent::Own { arguments, path: "" },
+            None => self.work.agent(),
+        };
 
         let start = Shell::start(login, self.setup, agent);
         let started = match self.stop.run_until_cancelled(start).await {

@@ -101,8 +101,8 @@ impl<'a> Tether<'a> {
     fn warn_of_commands_left(&self, end: End) {
         if end == End::Silent {
             (self.warn)(&format!(
-                "the run has not reached {}, whose commands go on until --reconnect has passed or \
-                 the job runs there again",
+                "the run has not reached {}; any commands there go on until --reconnect has passed \
+                 or the job runs there again",
                 self.login.name
             ));
         }
