@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use althing::jobs::{Options, Status};
 use althing_command_jobs::history::HeldBack;
+use althing_command_jobs::origin::Origin;
 use althing_command_jobs::pool::{Pool, Sources};
 use althing_command_jobs::sent::Paths;
 use althing_command_jobs::stored::{CommandJob, Description, Input, Parameters, rows};
@@ -137,7 +138,7 @@ impl<'a> Run<'a> {
         format: Format,
     ) -> Result<Self, Failure> {
         let Setting { mut description, machines, is_typed, began } = setting;
-        let RunArguments { machine, send, output, .. } = arguments;
+        let RunArguments { machine, send, .. } = arguments;
         let name = &identity.name;
         let origin = line.origin.clone();
         let althing = &connection.althing;
@@ -197,15 +198,7 @@ impl<'a> Run<'a> {
             before,
             machine: started.map(|(machine, _)| machine),
             sources,
-            submitter: Submitter {
-                origin,
-                senders: offer.senders(),
-                seats: Arc::default(),
-                live: output.line_buffer.then(|| Arc::new(Live::new(output.keep_order))),
-                lease: arguments.lease,
-                flights: Arc::default(),
-                crashes: is_only_holder.then(Arc::default),
-            },
+            submitter: arguments.submitter(origin, &offer, is_only_holder),
             connection,
             offer,
             format,
@@ -387,6 +380,19 @@ fn output_allowance(connection: &Connection, identity: &Identity) -> u64 {
 }
 
 impl RunArguments {
+    fn submitter(&self, origin: Arc<Origin>, offer: &Offer, is_only_holder: bool) -> Submitter {
+        let output = &self.output;
+        Submitter {
+            origin,
+            senders: offer.senders(),
+            seats: Arc::default(),
+            live: output.line_buffer.then(|| Arc::new(Live::new(output.keep_order))),
+            lease: self.lease,
+            flights: Arc::default(),
+            crashes: is_only_holder.then(Arc::default),
+        }
+    }
+
     fn sent_paths(&self, command: &[Vec<u8>]) -> Result<Option<Paths>, Failure> {
         let Some(paths) = Paths::new(&self.send, self.selection.get()?) else { return Ok(None) };
         command.first().map(|word| paths.require_program(word)).transpose()?;
