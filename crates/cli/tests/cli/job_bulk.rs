@@ -4,8 +4,8 @@ use althing_testbed::SmallDisk;
 
 use crate::support::Site;
 
-/// Eight blocks that print 10 MB each, and note that they have run.
-const FILTER: &str = "--quiet --pipe -N1 -- 'echo {#} >>ran; read n; yes $n | head -c 10000000'";
+/// Eight blocks that print 10 MB each.
+const FILTER: &str = "--quiet --pipe -N1 -- 'read n; yes $n | head -c 10000000'";
 const FILTERED: &str = "for n in {1..8}; do yes $n | head -c 10000000; done | cksum";
 
 /// A site whose default store is on a disk of 24 MiB.
@@ -88,7 +88,7 @@ fn output_that_nobody_reads_holds_the_tasks_back() {
         site.enter(&format!("seq 16 | althing run -j2 --pipe -N1 -- '{script}' | wc -c"));
 
     assert_eq!((code, printed.trim()), (Some(0), "800000000"), "{said}");
-    assert!(site.file("early").lines().count() < 10);
+    assert!((1..10).contains(&site.file("early").lines().count()));
 }
 
 #[test]
@@ -123,7 +123,8 @@ fn only_a_file_without_other_tables_is_rebuilt() {
         database.execute_batch(tables).expect("the statement is valid");
         drop(database);
 
-        site.enter("althing run j -- 'yes {} | head -c 3000000' ::: a >/dev/null");
+        let run = site.enter("althing run j -- 'yes {} | head -c 3000000' ::: a | wc -c");
+        assert_eq!(run.1.trim(), "3000000");
         site.prints("job delete j");
         let database = rusqlite::Connection::open(site.path("engine.db")).expect("it opens");
         let pages = database.pragma_query_value(None, "page_count", |row| row.get::<_, i64>(0));

@@ -35,11 +35,11 @@ fn the_same_line_runs_only_the_failed_tasks_and_those_of_edited_files() {
 
 #[test]
 fn the_results_of_an_older_script_stay_only_on_request() {
-    for (command, option, printed) in [
-        ("sh -e tool", "--resume", "old a"),
-        ("./tool", "--replace", "new a"),
-        ("tool", "--replace", "new a"),
-        ("'sh -s {} <tool'", "--resume", "old a"),
+    for (command, edited, option, printed) in [
+        ("sh -e tool", "its script", "--resume", "old a"),
+        ("./tool", "its script", "--replace", "new a"),
+        ("tool", "its script", "--replace", "new a"),
+        ("'sh -s {} <tool'", "files such as \"tool\"", "--resume", "old a"),
     ] {
         let site = Site::new();
         site.bash("echo 'echo old $1; test $1 != b' >tool; chmod +x tool");
@@ -49,7 +49,8 @@ fn the_results_of_an_older_script_stay_only_on_request() {
 
         site.bash("echo 'echo new $1' >tool");
         let (code, _, said) = run("");
-        assert!(code == Some(2) && said.contains("from an older version of"), "{said}");
+        let cause = format!("older version of {edited}");
+        assert!(code == Some(2) && said.contains(&cause), "{said}");
         assert_eq!(run(option).1, format!("{printed}\nnew b\n"));
     }
 }

@@ -67,7 +67,7 @@ begin
 ip link set v1 down
 eventually grep -q 'h1 is silent' log
 kill -INT $run
-wait $run || true
+exits 130 wait $run
 grep 'has not reached h1' log
 ip link set v1 up
 rm -r /srv/t
@@ -82,7 +82,7 @@ rm -r /srv/t
 for signal in INT KILL KILL KILL; do
     begin --reconnect 1h
     kill -$signal $run
-    wait $run || true
+    exits $((128 + $(kill -l $signal))) wait $run
     for n in 1 2; do eventually is_quiet $n; done
     rm -r /srv/t
 done
