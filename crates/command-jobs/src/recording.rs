@@ -3,7 +3,7 @@
 use std::io::{self, Read as _};
 use std::path::PathBuf;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use althing_text::format_size;
 use tokio::sync::Notify;
@@ -22,6 +22,7 @@ pub(crate) struct Recording {
     limits: Limits,
     folder: PathBuf,
     stdout: Spool,
+    stdout_checksum: AtomicU32,
     stderr: Spool,
     /// The number of bytes at the end of standard error that are not in the spool.
     cut: AtomicU64,
@@ -41,6 +42,7 @@ impl Recording {
         Self {
             limits,
             stdout: Spool::in_folder(&folder),
+            stdout_checksum: AtomicU32::new(0),
             stderr: Spool::in_folder(&folder),
             folder,
             cut: AtomicU64::new(0),
@@ -53,7 +55,14 @@ impl Recording {
         [self.stdout.clone(), self.stderr.clone()]
     }
 
+    pub(crate) fn stdout_checksum(&self) -> u32 {
+        self.stdout_checksum.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn add_stdout(&self, bytes: &[u8]) {
+        let checksum = crc32c::crc32c_append(self.stdout_checksum(), bytes);
+        self.stdout_checksum.store(checksum, Ordering::Relaxed);
+
         let limit = self.limits.attachment_bytes;
         match self.stdout.size() + bytes.len() as u64 {
             size if size <= limit => self.append(&self.stdout, bytes),

@@ -106,6 +106,23 @@ pub struct Parameters {
     /// The tasks whose results are out of date. Their inputs count as new.
     #[serde(skip_serializing_if = "Indices::is_empty")]
     pub retired: Indices,
+    /// Only a job of blocks that prints to a file has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub printed: Option<Printed>,
+}
+
+/// The output that its file had when the latest run began.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Printed {
+    /// Where it begins in the file.
+    pub offset: u64,
+    /// Whether the file had any of it.
+    pub is_continued: bool,
+    /// The number of first tasks that it is from. They neither run nor print again.
+    pub tasks: u64,
+    pub bytes: u64,
+    pub checksum: u32,
+    pub inputs_checksum: u32,
 }
 
 /// What becomes of the files that a task has made in its folder, and has not returned.
@@ -162,6 +179,9 @@ pub struct Output {
     /// Stands for the version of the files that its input names, after the command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inputs_stamp: Option<u32>,
+    /// Only the task of a block has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stdout_checksum: Option<u32>,
 }
 
 /// What a command has written to one stream. An older reader fails on a kind that it does not know,
@@ -253,12 +273,26 @@ impl Parameters {
         chosen.unwrap_or_else(std::env::temp_dir)
     }
 
+    /// Returns [`Printed::tasks`].
+    pub fn printed_tasks(&self) -> u64 {
+        self.printed.map_or(0, |printed| printed.tasks)
+    }
+
     pub fn of(status: &Status) -> Self {
         serde_json::from_value(status.parameters.clone()).unwrap_or_default()
     }
 }
 
 impl Output {
+    /// Returns the result of a task that does not run, because its output is [`Printed`].
+    pub(crate) fn skipped() -> Self {
+        Self { exit_code: Some(0), stdout: Stream::Passed { passed_bytes: 0 }, ..Self::default() }
+    }
+
+    pub const fn is_skipped(&self) -> bool {
+        matches!(self.stdout, Stream::Passed { passed_bytes: 0 })
+    }
+
     pub(crate) fn has_passed_stream(&self) -> bool {
         [&self.stdout, &self.stderr].iter().any(|stream| matches!(stream, Stream::Passed { .. }))
     }

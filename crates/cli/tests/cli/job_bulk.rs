@@ -76,6 +76,79 @@ fn a_filter_continues_with_the_output_that_it_has_kept_or_else_starts_over() {
     }
 }
 
+/// A filter of four blocks whose third waits until the others have ended, and whose output goes to
+/// the end of `out`.
+struct Appending {
+    site: Site,
+    line: String,
+    bytes: u64,
+}
+
+impl Appending {
+    fn interrupted(name: &str, bytes: u64) -> Self {
+        let site = Site::new();
+        site.bash("seq 4 >in; echo title >out");
+        let wait = format!(
+            "until althing job list | grep -qw 3 && [ $(wc -c <out) -ge {} ]; do sleep 0.1; done; \
+             touch waits; sleep 99",
+            2 * bytes + 6
+        );
+        let script = format!(
+            "read n; echo $n >>ran; [ $n != 3 -o -e go ] || {{ {wait}; }}; yes {{#}} | head -c {bytes}"
+        );
+        let line = format!("althing run {name} -j2 --pipe -N1 -- '{script}' <in >>out");
+
+        site.interrupt(&line);
+        site.bash("touch go; rm ran");
+        Self { site, line, bytes }
+    }
+
+    /// Repeats the line, and returns the blocks that have run since the interruption.
+    fn finish(&self) -> String {
+        let (code, _, said) = self.site.enter(&self.line);
+        assert_eq!(code, Some(0), "{said}");
+
+        let blocks = format!("for n in 1 2 3 4; do yes $n | head -c {}; done", self.bytes);
+        self.site.bash(&format!("{{ echo title; {blocks}; }} | cmp - out"));
+        self.site.bash("sort -u ran | xargs").trim().to_owned()
+    }
+}
+
+#[test]
+fn a_filter_goes_on_at_the_end_of_its_file() {
+    // The engine has the small output of the fourth block, and lacks the large one.
+    for (name, bytes, blocks) in [("", 10_000, "3"), ("j", 10_000, "3"), ("", 24_000_000, "3 4")] {
+        assert_eq!(Appending::interrupted(name, bytes).finish(), blocks);
+    }
+}
+
+#[test]
+fn a_filter_completes_a_block_that_a_crash_has_torn() {
+    for (size, blocks) in [("-5", "2 3 4"), ("100", "1 2 3 4")] {
+        let filter = Appending::interrupted("", 24_000_000);
+        filter.site.bash(&format!("truncate -s {size} out"));
+        assert_eq!(filter.finish(), blocks);
+    }
+}
+
+#[test]
+fn a_filter_appends_nothing_to_other_output_or_for_other_data() {
+    let filter = Appending::interrupted("", 24_000_000);
+    for (change, complaint) in [
+        ("printf '1\\n5\\n3\\n4\\n' >in", "results of other data"),
+        ("seq 1 >in", "results of other data"),
+        ("seq 4 >in; echo note >>out", "`truncate -s 48000006 FILE`"),
+    ] {
+        let size = filter.site.bash(&format!("{change}; wc -c <out"));
+        let (code, _, said) = filter.site.enter(&filter.line);
+        assert!(code == Some(2) && said.contains(complaint), "{said}");
+        assert_eq!(filter.site.bash("wc -c <out"), size);
+    }
+
+    filter.site.bash("truncate -s 48000006 out");
+    assert_eq!(filter.finish(), "3 4");
+}
+
 #[test]
 fn output_that_nobody_reads_holds_the_tasks_back() {
     let site = Site::new();

@@ -6,6 +6,7 @@ mod blocks;
 mod compression;
 mod cutter;
 mod paths;
+mod printed;
 mod returns;
 mod stamp;
 mod transit;
@@ -25,6 +26,8 @@ pub use self::blocks::{BlockSize, Blocks, Splitting};
 pub use self::cutter::Records;
 use self::paths::Rules;
 pub(crate) use self::paths::way_to;
+pub use self::printed::OutputFile;
+use self::printed::{Part, Parts};
 pub(crate) use self::returns::Attempt;
 use self::returns::Returns;
 pub(crate) use self::stamp::Versions;
@@ -65,6 +68,14 @@ pub struct Earlier {
     pub missing: Vec<Stale>,
     /// Whether a finished task has output that went only to the printer.
     pub lacks_output: bool,
+    parts: Parts,
+}
+
+impl Earlier {
+    /// Returns what a new job knows whose first `tasks` do not run.
+    pub fn skipping(tasks: u64) -> Self {
+        Self { finished: (0..tasks).collect(), ..Self::default() }
+    }
 }
 
 /// How the files of a task that is done differ from what it has left.
@@ -110,6 +121,10 @@ impl Origin {
                 earlier.finished.insert(task.index);
                 earlier.lacks_output |= task.output.as_ref().is_some_and(Output::has_passed_stream);
             }
+            if self.blocks.is_some() {
+                earlier.parts.insert(task.index, Part::of(&task, self.rules.has_returns()));
+            }
+
             let paths = self.returned_by(&task);
             self.returns.recall(task.index, &paths, retired.contains(task.index));
             let positions = task.output.iter().flat_map(|output| &output.new_paths);

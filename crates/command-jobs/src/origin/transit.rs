@@ -44,6 +44,11 @@ impl Transit {
         self.0.send_modify(|state| state.allowance = bytes);
     }
 
+    /// Stores no further output, because the engine lacks that of earlier tasks.
+    pub fn pass_all(&self) {
+        self.0.send_modify(|state| state.is_used = true);
+    }
+
     /// Returns whether the engine lacks some output.
     pub fn is_used(&self) -> bool {
         self.0.borrow().is_used

@@ -108,6 +108,10 @@ impl Dispatcher {
     }
 
     pub(super) async fn run(self: Arc<Self>, task: Task<Input>) -> TaskResult {
+        if task.index < self.site.plan().parameters.printed_tasks() {
+            return Ok(Output::skipped());
+        }
+
         let health = &self.gate.health;
         let mut history = self.retries.read(task.index).await;
         if self.find_flight(&task).is_none()
@@ -259,6 +263,7 @@ impl Dispatcher {
         output.machine.clone_from(&self.machine);
         output.token = task.token.number();
         let description = &self.site.plan().description;
+        output.stdout_checksum = description.reads_blocks.then(|| recording.stdout_checksum());
         if failure.is_none() && description.runs_in_place() {
             // It blocks no more than the start of a command in that folder, and a thread costs a
             // short task a tenth of its time.

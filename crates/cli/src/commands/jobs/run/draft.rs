@@ -14,8 +14,9 @@ use tokio::task::block_in_place;
 
 use super::identity::Identity;
 use super::pool_arguments::Machines;
+use super::resumption::Resumption;
 use super::stale::Staleness;
-use super::{RunArguments, command, existing, lone_word};
+use super::{RunArguments, command, lone_word};
 use crate::commands::jobs::connection::Connection;
 use crate::failure::Failure;
 use crate::output::{Format, note, warn};
@@ -56,6 +57,7 @@ pub(super) struct Line {
     pub(super) staleness: Staleness,
     pub(super) held_back: HeldBack,
     pub(super) origin: Arc<Origin>,
+    pub(super) output: Resumption,
 }
 
 impl Draft {
@@ -122,20 +124,20 @@ impl Draft {
         connection: &Connection,
         arguments: &RunArguments,
         identity: &mut Identity,
+        mut output: Resumption,
     ) -> Result<(Setting, Line), Failure> {
         let demand = self.demand(arguments.is_resuming());
         let (mut setting, origin, lists) = self.open_origin(&identity.name)?;
         let job = connection.althing.jobs(&identity.name);
         let status = job.status().await?;
-        let mut status = status.filter(|it| !identity.replaces && Description::of(it).is_some());
+        let status = status.filter(|it| !identity.replaces && Description::of(it).is_some());
 
         let mut earlier = match status.is_some() && setting.description.needs_submitter() {
             true => origin.recall(&job, identity.retries_failed).await?,
             false => Earlier::default(),
         };
-        if let Some(found) = status.take_if(|_| earlier.lacks_output) {
-            identity.replaces = existing::starts_over(&found, identity, &setting.description)?;
-            earlier = Earlier::default();
+        if let Some(found) = &status {
+            earlier = output.resume(found, earlier, identity, &setting.description)?;
         }
 
         let mut history = match status.as_ref().filter(|_| lists.is_some()) {
@@ -171,10 +173,12 @@ impl Draft {
                 }
                 lists.read(&setting).await?
             }
-            None => origin.cut_blocks(Some(earlier)).expect("a job has lists or blocks"),
+            None => {
+                output.check(origin.cut_blocks(Some(earlier)).expect("a job has lists or blocks"))
+            }
         };
         let history = history.map(|history| (history, demand));
-        Ok((setting, Line { inputs, history, staleness, held_back, origin }))
+        Ok((setting, Line { inputs, history, staleness, held_back, origin, output }))
     }
 
     fn open_origin(self, job: &str) -> Result<(Setting, Arc<Origin>, Option<Lists>), Failure> {

@@ -80,28 +80,6 @@ pub(super) async fn prepare(
     Ok(Some(status))
 }
 
-/// Returns whether the run replaces a job that has printed output without storing it. The reader of
-/// this run needs that output too, and only its commands can make it again.
-pub(super) fn starts_over(
-    status: &Status,
-    identity: &Identity,
-    description: &Description,
-) -> Result<bool, Failure> {
-    let found = Description::of(status).unwrap_or_default();
-    // `prepare` names the difference.
-    if found.checksum("") != description.checksum("") {
-        return Ok(false);
-    }
-
-    let cause = format!("the output of `{}` was too large to keep", status.name);
-    if identity.is_named() && status.phase == Phase::Finished {
-        let message = format!("the job `{}` exists ({})", status.name, counts_text(status));
-        return Err(Failure::usage(message).cause(cause).hint(REPLACE_HINT));
-    }
-    eprint_line(format!("warning: {cause}, so all blocks run again"));
-    Ok(true)
-}
-
 /// Opens the failed tasks if the run retries them, and returns the job as it then is.
 pub(super) async fn reopen(
     job: &CommandJob,

@@ -129,6 +129,10 @@ impl Follower<'_> {
             };
             let Some(task) = task.map_err(missing_results)? else { return Ok(true) };
             submitter.origin.settle(id, &task).await?;
+            if task.output.as_ref().is_some_and(Output::is_skipped) {
+                self.next.store(task.index + 1, Ordering::Relaxed);
+                continue;
+            }
             tally.add(&task);
             log.as_mut().map(|log| log.append(&task)).transpose()?;
             if !self.print(task).await? {
@@ -142,7 +146,7 @@ impl Follower<'_> {
         let token = task.output.as_ref().map_or(0, |it| it.token);
         let printed =
             self.run.submitter.live.as_ref().map_or([0; 2], |live| live.finish(task.index, token));
-        if !self.printer.has_text(&task) {
+        if task.index < self.run.parameters.printed_tasks() || !self.printer.has_text(&task) {
             return Ok(true);
         }
         let is_announced = self.announced.borrow().contains(&task.index);

@@ -11,7 +11,7 @@ use althing::jobs::{Phase, Status, is_job_name};
 use althing_command_jobs::history::History;
 use althing_command_jobs::inputs::Preview;
 use althing_command_jobs::scratch::create_own_folder;
-use althing_command_jobs::stored::{CommandJob, Description};
+use althing_command_jobs::stored::{CommandJob, Description, Parameters};
 use althing_process::signals::exit_code;
 use rustix::process::{Signal, geteuid};
 use tokio::task::block_in_place;
@@ -36,6 +36,8 @@ pub(super) struct Identity {
     pub(super) label: String,
     /// Whether an existing job of this name is deleted first.
     pub(super) replaces: bool,
+    /// Whether the job has finished, and a line without a name would rather not compare its data.
+    pub(super) prefers_new_job: bool,
     pub(super) retries_failed: bool,
     /// Only a job without a given name has one.
     claim: Option<Claim>,
@@ -49,9 +51,14 @@ impl Identity {
     ) -> Result<Self, Failure> {
         let RunArguments { replace, resume_failed, .. } = *arguments;
         if let Some(name) = arguments.name.clone() {
-            let label = name.clone();
-            let retries_failed = resume_failed;
-            return Ok(Self { name, label, replaces: replace, retries_failed, claim: None });
+            return Ok(Self {
+                label: name.clone(),
+                name,
+                replaces: replace,
+                prefers_new_job: false,
+                retries_failed: resume_failed,
+                claim: None,
+            });
         }
 
         let description = &draft.setting.description;
@@ -72,7 +79,9 @@ impl Identity {
         Ok(Self {
             name: claim.job.clone(),
             label,
-            replaces: replace || starts_over,
+            // The output file of blocks can still speak for the old job.
+            replaces: replace || starts_over && matches!(draft.data, Data::Lists(_)),
+            prefers_new_job: starts_over,
             retries_failed: true,
             claim: Some(claim),
         })
@@ -106,7 +115,10 @@ impl Identity {
 
     async fn delete(&self, is_delivered: bool, connection: &Connection) -> Result<(), Failure> {
         let job: CommandJob = connection.althing.jobs(&self.name);
-        let has_begun = |it: &Status| it.done + it.failed + it.running > 0;
+        let has_begun = |status: &Status| {
+            status.done + status.failed + status.running + Parameters::of(status).printed_tasks()
+                > 0
+        };
         let Some(status) = job.status().await?.filter(|it| is_delivered || !has_begun(it)) else {
             return Ok(());
         };

@@ -15,6 +15,7 @@ mod lone_word;
 mod pool_arguments;
 mod progress;
 mod reduce;
+mod resumption;
 mod stale;
 mod summary;
 
@@ -43,6 +44,7 @@ pub(crate) use self::arguments::{RunArguments, advice_for};
 use self::draft::{Draft, Line, Setting};
 use self::identity::Identity;
 use self::pool_arguments::Machines;
+use self::resumption::Resumption;
 use super::connection::Connection;
 use super::local_file::LocalFile;
 use super::offer::Offer;
@@ -78,7 +80,10 @@ pub(crate) async fn run(
 
     let connection = Connection::open_for_run(global).await?;
     let mut identity = Identity::find(&connection, arguments, &mut draft).await?;
-    let (setting, line) = draft.read_for(&connection, arguments, &mut identity).await?;
+    let is_plain = printer.is_plain() && !arguments.output.line_buffer;
+    let output = Resumption::new(is_plain && draft.setting.description.reads_blocks, format);
+    let (setting, line) = draft.read_for(&connection, arguments, &mut identity, output).await?;
+    let printer = Printer { file: line.output.file.clone(), ..printer };
     let gathered = printer.gathered.clone();
     let outcome = Box::pin(async {
         let _closing = scopeguard::guard(line.origin.clone(), |origin| origin.close());
@@ -164,12 +169,18 @@ impl<'a> Run<'a> {
         let parameters = Parameters {
             began: Some(began),
             retired: line.staleness.retired.clone(),
+            printed: line.output.printed(),
             ..arguments.tasks.parameters(&description, &arguments.files, origin.block_bytes())
         };
         if let Some(status) = before.take() {
             existing::require_same_files(arguments, &status, &parameters, &line.staleness.kept)?;
             line.staleness.announce(format);
-            before = Some(existing::reopen(&althing.jobs(name), identity, status).await?);
+            if line.output.renews_job {
+                connection.delete_job(&status, &description.sent).await?;
+                origin.transit.pass_all();
+            } else {
+                before = Some(existing::reopen(&althing.jobs(name), identity, status).await?);
+            }
         }
         origin.set_comparing(before.is_some());
         if description.reads_blocks {

@@ -176,10 +176,13 @@ impl Run<'_> {
             );
         }
         if self.submitter.origin.transit.is_used() {
-            return note(
-                self.format,
-                "the output was too large to keep, so the same command starts over",
-            );
+            let fate = match self.parameters.printed {
+                Some(_) => {
+                    "the same command continues it with >> FILE, and starts over with > FILE"
+                }
+                None => "the same command starts over",
+            };
+            return note(self.format, &format!("the output was too large to keep: {fate}"));
         }
         let is_alone = !self.identity.is_named() && self.connection.is_file();
         if is_alone || self.sources.starts_workers() || self.description.needs_submitter() {
@@ -196,7 +199,8 @@ impl Run<'_> {
 
     fn summary(&self, status: &Status, tally: &Tally) -> String {
         let seconds = tally.began.elapsed().as_secs_f64();
-        let earlier = self.before.as_ref().map_or(0, |it| it.done + it.failed);
+        let skipped = self.parameters.printed_tasks();
+        let earlier = self.before.as_ref().map_or(skipped, |before| before.done + before.failed);
         let count = (status.done + status.failed).saturating_sub(earlier);
         let mut text = format!(
             "{}: {} in {}",

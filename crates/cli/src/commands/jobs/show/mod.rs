@@ -11,6 +11,7 @@ use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read, Write as _};
 use std::sync::Arc;
 
 use althing::ErrorKind;
+use althing_command_jobs::origin::OutputFile;
 use althing_command_jobs::spool::Spool;
 use althing_command_jobs::stored::{
     CommandJob, FinishedCommand, Input, Output, Stream, input_text, rows,
@@ -117,6 +118,8 @@ pub(super) struct Printer {
     pub(super) folder: Option<Folder>,
     /// What takes standard output for `--reduce`.
     pub(super) gathered: Option<Arc<File>>,
+    /// Standard output, if it can have some of the output already.
+    pub(super) file: Option<Arc<OutputFile>>,
     /// The line that must stay below the output.
     pub(super) bar: ProgressBar,
     /// The lines that are printed only once.
@@ -131,9 +134,16 @@ impl Printer {
             command: None,
             folder: None,
             gathered: None,
+            file: None,
             bar: ProgressBar::hidden(),
             said: Mutex::default(),
         }
+    }
+
+    /// Returns whether standard output gets just what the commands have written to theirs.
+    pub(super) fn is_plain(&self) -> bool {
+        let adds_text = self.format == Format::Json || self.tag.is_some() || self.command.is_some();
+        !adds_text && self.folder.is_none() && self.gathered.is_none()
     }
 
     /// Returns whether [`Self::print`] writes anything.
@@ -164,6 +174,11 @@ impl Printer {
             let command = template.show(Values::new(&rows(&task.input), task.index + 1, 1));
             let line = [command.unwrap_or_default(), b"\n".to_vec()].concat();
             self.write_both(task.index, &task.input, [Some(&line[..]), None])?;
+        }
+
+        let mut printed = *printed;
+        if let Some(file) = &self.file {
+            printed[0] = file.confirm(&streams[0])?;
         }
         let mut rest = [0, 1].map(|it| {
             (streams[it].size() > printed[it]).then(|| streams[it].read_from(printed[it]))

@@ -1,0 +1,214 @@
+//! Lets a job of blocks go on at the end of the file to which an earlier run has printed.
+//!
+//! The job records where its output begins in that file, and each result has the size and the
+//! checksum of its part. So the file proves which blocks need neither run nor print again, also
+//! after a crash of the machine. The calls of this module block.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
+use std::ops::Range;
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::MetadataExt as _;
+
+use crc32c::{Crc32cReader, crc32c, crc32c_append, crc32c_combine};
+use futures_util::{StreamExt as _, stream};
+use parking_lot::Mutex;
+use rustix::fs::{OFlags, fcntl_getfl, fstat};
+
+use super::Earlier;
+use crate::Invalid;
+use crate::host::feed::read;
+use crate::inputs::Inputs;
+use crate::spool::Spool;
+use crate::stored::{FinishedCommand, Input, Printed};
+
+const CHUNK_BYTES: u64 = 1 << 20;
+
+/// Standard output, if it is a file that this process extends.
+pub struct OutputFile {
+    file: File,
+    printed: Printed,
+    /// What the file has after [`Self::printed`], and what the next results must therefore repeat.
+    unconfirmed: Mutex<Range<u64>>,
+}
+
+/// What each finished task has printed, by its index.
+pub(super) type Parts = BTreeMap<u64, Part>;
+
+pub(super) struct Part {
+    bytes: u64,
+    checksum: Option<u32>,
+    input_checksum: u32,
+    /// Whether the task has succeeded, and has left nothing but its output.
+    is_settled: bool,
+}
+
+impl OutputFile {
+    /// Returns `None` also if the file cannot be read, or gets standard error too.
+    pub fn open() -> Option<Self> {
+        let mut stdout = File::from(io::stdout().as_fd().try_clone_to_owned().ok()?);
+        let found = stdout.metadata().ok().filter(|found| found.is_file())?;
+
+        let appends = fcntl_getfl(&stdout).ok()?.contains(OFlags::APPEND);
+        let is_at_end = appends || stdout.stream_position().ok()? == found.len();
+        let has_stderr = fstat(io::stderr()).is_ok_and(|stderr| stderr.st_ino == found.ino());
+        if !is_at_end || has_stderr {
+            return None;
+        }
+
+        Some(Self {
+            file: File::open("/dev/stdout").ok()?,
+            printed: Printed { offset: found.len(), ..Printed::default() },
+            unconfirmed: Mutex::new(found.len()..found.len()),
+        })
+    }
+
+    pub const fn printed(&self) -> &Printed {
+        &self.printed
+    }
+
+    /// Looks for the output of the run that has `recorded` this. It changes nothing if the file has
+    /// none, or has all tasks of a job that `repeats` so many.
+    pub fn find(
+        &mut self,
+        recorded: Printed,
+        earlier: &Earlier,
+        repeats: Option<u64>,
+    ) -> Result<(), Invalid> {
+        let size = self.printed.offset;
+        if size <= recorded.offset {
+            return Ok(());
+        }
+        if !self.has(recorded.offset, recorded.bytes, recorded.checksum)? {
+            return Err(mismatch_at(recorded.offset));
+        }
+
+        let mut printed = recorded;
+        while let Some(part) = earlier.parts.get(&printed.tasks).filter(|part| part.is_settled)
+            && self.has_part(printed.end(), part)?
+        {
+            printed.add(part);
+        }
+
+        // A crash can tear the first output, and that of a failed task does not count as printed.
+        let rest = printed.end()..size;
+        let mut later_parts = earlier.parts.range(printed.tasks..).map(|(_, part)| part);
+        let begins_with_next = match later_parts.find(|part| part.bytes > 0) {
+            Some(part) => size - rest.start < part.bytes || self.has_part(rest.start, part)?,
+            None => false,
+        };
+
+        let is_own = recorded.is_continued || printed.bytes > 0 || begins_with_next;
+        let is_whole = repeats.is_some_and(|total| printed.tasks >= total);
+        if is_own && !is_whole {
+            self.printed = Printed { is_continued: true, ..printed };
+            *self.unconfirmed.get_mut() = rest;
+        }
+        Ok(())
+    }
+
+    /// Returns how much of the next `output` the file has already. Fails if it has something else.
+    pub fn confirm(&self, output: &Spool) -> Result<u64, Invalid> {
+        let mut unconfirmed = self.unconfirmed.lock();
+        let bytes = output.size().min(unconfirmed.end - unconfirmed.start);
+
+        let mut start = Crc32cReader::new(output.read_from(0).take(bytes));
+        io::copy(&mut start, &mut io::sink()).map_err(unreadable)?;
+        if !self.has(unconfirmed.start, bytes, start.crc32c())? {
+            return Err(mismatch_at(unconfirmed.start));
+        }
+
+        unconfirmed.start += bytes;
+        Ok(bytes)
+    }
+
+    /// Ends `inputs` with an error unless they begin with the blocks whose output the file has.
+    pub fn check_inputs(&self, inputs: Inputs) -> Inputs {
+        let Printed { tasks, inputs_checksum, .. } = self.printed;
+        let other_data = || {
+            Invalid::new("the output file has the results of other data")
+                .hint("pass the data of the earlier run, or start over with > and --replace")
+        };
+
+        let mut count = 0;
+        let mut checksum = 0;
+        let check = move |input: Option<Result<Input, Invalid>>| match input {
+            Some(Ok(input)) if count < tasks => {
+                count += 1;
+                checksum = chain(checksum, checksum_of(&input));
+                let differs = count == tasks && checksum != inputs_checksum;
+                Some(if differs { Err(other_data()) } else { Ok(input) })
+            }
+            None if count < tasks => Some(Err(other_data())),
+            input => input,
+        };
+        let with_end = inputs.map(Some).chain(stream::iter([None]));
+        with_end.map(check).filter_map(std::future::ready).boxed()
+    }
+
+    fn has_part(&self, at: u64, part: &Part) -> Result<bool, Invalid> {
+        part.checksum.map_or(Ok(false), |checksum| self.has(at, part.bytes, checksum))
+    }
+
+    fn has(&self, at: u64, bytes: u64, checksum: u32) -> Result<bool, Invalid> {
+        let end = at.saturating_add(bytes);
+        if end > self.file.metadata().map_err(unreadable)?.len() {
+            return Ok(false);
+        }
+
+        let mut found = 0;
+        for start in (at..end).step_by(CHUNK_BYTES as usize) {
+            let chunk = read(&self.file, start..end.min(start + CHUNK_BYTES));
+            found = crc32c_append(found, &chunk.map_err(unreadable)?);
+        }
+        Ok(bytes == 0 || found == checksum)
+    }
+}
+
+impl Part {
+    pub(super) fn of(task: &FinishedCommand, has_returns: bool) -> Self {
+        let output = task.output.as_ref();
+        let has_files = has_returns || output.is_some_and(|output| output.kept.is_some());
+        Self {
+            bytes: output.map_or(0, |output| output.stdout.size()),
+            checksum: output.and_then(|output| output.stdout_checksum),
+            input_checksum: checksum_of(&task.input),
+            is_settled: task.failure.is_none() && !has_files,
+        }
+    }
+}
+
+impl Printed {
+    const fn end(&self) -> u64 {
+        self.offset + self.bytes
+    }
+
+    fn add(&mut self, part: &Part) {
+        let checksum = part.checksum.unwrap_or_default();
+        self.tasks += 1;
+        self.bytes += part.bytes;
+        self.checksum = crc32c_combine(self.checksum, checksum, part.bytes as usize);
+        self.inputs_checksum = chain(self.inputs_checksum, part.input_checksum);
+    }
+}
+
+fn checksum_of(input: &Input) -> u32 {
+    input.iter().flatten().fold(0, |checksum, column| chain(checksum, crc32c(&column.0)))
+}
+
+fn chain(checksum: u32, next: u32) -> u32 {
+    crc32c_append(checksum, &next.to_be_bytes())
+}
+
+fn unreadable(error: io::Error) -> Invalid {
+    Invalid::new("cannot compare the output file with the job's output").cause(error)
+}
+
+fn mismatch_at(offset: u64) -> Invalid {
+    Invalid::new(format!("the output file differs from the job's output after {offset} bytes"))
+        .cause(
+            "a task has printed something else than before, or another program has written there",
+        )
+        .hint(format!("cut the file with `truncate -s {offset} FILE`, and repeat the command"))
+}
