@@ -57,8 +57,8 @@ use crate::output::{Format, note, print_json, warn};
 
 const REPLACE_HINT: &str = "use another name, or --replace to delete that job";
 const UNNAMED_OUTPUT_BYTES_MAX: u64 = 64 << 20;
-/// The output of blocks leaves the other three quarters of a local disk free.
-const OUTPUT_SHARE_OF_ROOM: u64 = 4;
+/// The stored output of blocks leaves this much of a local disk free, or else half of its room.
+const FREE_BYTES: u64 = 1 << 30;
 
 /// Runs `althing run`.
 pub(crate) async fn run(
@@ -387,7 +387,7 @@ impl<'a> Run<'a> {
 fn output_allowance(connection: &Connection, identity: &Identity) -> u64 {
     let wanted = if identity.is_named() { u64::MAX } else { UNNAMED_OUTPUT_BYTES_MAX };
     let room = connection.file.as_ref().and_then(LocalFile::room);
-    room.map_or(wanted, |room| wanted.min(room / OUTPUT_SHARE_OF_ROOM))
+    room.map_or(wanted, |room| wanted.min(room - FREE_BYTES.min(room / 2)))
 }
 
 impl RunArguments {
