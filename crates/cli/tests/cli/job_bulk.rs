@@ -189,6 +189,16 @@ fn a_full_store_ends_the_run_and_shrinks_when_its_job_is_deleted() {
 }
 
 #[test]
+#[ignore = "needs root"]
+fn a_command_takes_no_larger_reserve_back_than_it_has_lent() {
+    let cramped = Cramped::new();
+    let script = "head -c 16M /dev/zero >$XDG_STATE_HOME/other; althing run j -- true ::: a; \
+        size() { stat -c %s $XDG_STATE_HOME/althing/jobs.db-reserve; }; \
+        before=$(size); althing job list >&2; echo $((before > 0)) $(($(size) - before))";
+    assert_eq!(cramped.enter(script).1, "1 0\n");
+}
+
+#[test]
 fn only_a_file_without_other_tables_is_rebuilt() {
     for (tables, is_rebuilt) in [("", true), ("CREATE TABLE orders (item)", false)] {
         let site = Site::new();

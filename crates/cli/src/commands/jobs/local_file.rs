@@ -54,9 +54,11 @@ impl LocalFile {
     /// Frees the reserve of a disk that has little room, until the result is dropped.
     pub(super) fn lend_reserve(&self) -> impl Send + use<> {
         let is_tight = self.room().is_some_and(|room| room < RESERVE_BYTES);
+        let lent = self.reserved_bytes();
         let is_lent = is_tight && fs::remove_file(self.reserve_path()).is_ok();
 
-        let take_back = |file: Self| file.reserve(|all| all.saturating_sub(LITTLE_BYTES));
+        let take_back =
+            move |file: Self| file.reserve(|all| lent.min(all.saturating_sub(LITTLE_BYTES)));
         is_lent.then(|| scopeguard::guard(self.clone(), take_back))
     }
 
@@ -68,7 +70,7 @@ impl LocalFile {
     /// `share` says how much of all the room, with the present reserve, it may take.
     fn reserve(&self, share: impl FnOnce(u64) -> u64) {
         let path = self.reserve_path();
-        let reserved = fs::metadata(&path).map_or(0, |found| found.len());
+        let reserved = self.reserved_bytes();
         let wanted = RESERVE_BYTES.min(share(self.room().unwrap_or(0).saturating_add(reserved)));
 
         if wanted > reserved
@@ -76,6 +78,10 @@ impl LocalFile {
         {
             let _ = fallocate(file, FallocateFlags::empty(), 0, wanted);
         }
+    }
+
+    fn reserved_bytes(&self) -> u64 {
+        fs::metadata(self.reserve_path()).map_or(0, |found| found.len())
     }
 
     fn reserve_path(&self) -> PathBuf {
