@@ -87,7 +87,7 @@ impl Member {
         let dispatcher = Dispatcher::new(self, assignment, site, ready);
         let worker =
             job.worker().only(status.id).on(self.worker.clone()).gate(dispatcher.gate.clone());
-        let worker = worker.counting(submitter.as_ref().and_then(|it| it.crashes.clone()));
+        let worker = worker.counting(submitter.as_ref().map(|submitter| submitter.crashes.clone()));
         // On the thread of the tasks, the end of one starts the next without a wake-up.
         let (alive, ended) = oneshot::channel::<()>();
         let work =

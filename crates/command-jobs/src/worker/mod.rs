@@ -68,8 +68,8 @@ pub struct Submitter {
     pub live: Option<Arc<Live>>,
     pub lease: Duration,
     pub flights: Arc<Flights>,
-    /// Without it, the death of this process counts against the tasks that it holds.
-    pub crashes: Option<Arc<Crashes>>,
+    /// The engine would count the death of this process against the tasks that it holds.
+    pub crashes: Arc<Crashes>,
 }
 
 impl Assignment {

@@ -152,7 +152,6 @@ impl<'a> Run<'a> {
         let has_guests = !sources.starts_workers();
         sources.guests =
             (has_guests && description.needs_submitter()).then(|| machine.address.get());
-        let is_only_holder = !has_guests || description.needs_submitter() || connection.is_file();
         let may_wonder = identity.is_named() && (connection.is_new || io::stderr().is_terminal());
         if has_guests && (may_wonder || own.is_none()) {
             connection.default_note().inspect(|text| note(format, text));
@@ -209,7 +208,7 @@ impl<'a> Run<'a> {
             before,
             machine: started.map(|(machine, _)| machine),
             sources,
-            submitter: arguments.submitter(origin, &offer, is_only_holder),
+            submitter: arguments.submitter(origin, &offer),
             connection,
             offer,
             format,
@@ -391,7 +390,7 @@ fn output_allowance(connection: &Connection, identity: &Identity) -> u64 {
 }
 
 impl RunArguments {
-    fn submitter(&self, origin: Arc<Origin>, offer: &Offer, is_only_holder: bool) -> Submitter {
+    fn submitter(&self, origin: Arc<Origin>, offer: &Offer) -> Submitter {
         let output = &self.output;
         Submitter {
             origin,
@@ -400,7 +399,7 @@ impl RunArguments {
             live: output.line_buffer.then(|| Arc::new(Live::new(output.keep_order))),
             lease: self.lease,
             flights: Arc::default(),
-            crashes: is_only_holder.then(Arc::default),
+            crashes: Arc::default(),
         }
     }
 
