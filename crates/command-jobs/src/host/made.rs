@@ -11,6 +11,7 @@ use walkdir::{DirEntry, WalkDir};
 use super::workspace::Workspace;
 use crate::origin::way_to;
 use crate::pattern::Pattern;
+use crate::sent::base::PYTHON_CACHE;
 use crate::stored::Text;
 
 /// The room that the matches of patterns may take in a result.
@@ -28,7 +29,7 @@ pub(super) struct Made {
 impl Inventory {
     pub(super) fn of(workspace: &Workspace) -> Self {
         // Python writes its cache beside each module that it imports.
-        let counts = |entry: &DirEntry| entry.file_name() != "__pycache__";
+        let counts = |entry: &DirEntry| entry.file_name() != PYTHON_CACHE;
         let entries = WalkDir::new(&workspace.root).into_iter().filter_entry(counts).flatten();
         let files = entries.filter(|entry| entry.file_type().is_file()).filter_map(|file| {
             let found = file.metadata().ok()?;

@@ -5,10 +5,10 @@ mod admission;
 pub(crate) mod agent;
 mod common;
 mod delivery;
-mod door;
 mod executor;
 pub(crate) mod feed;
 mod made;
+mod reconnection;
 mod tasks;
 mod workspace;
 
@@ -22,9 +22,9 @@ use althing_macros::compile_once;
 use althing_process::Runner;
 use tokio_util::sync::CancellationToken;
 
-pub use self::door::attach;
 pub(crate) use self::executor::{Executor, Placement};
 pub(crate) use self::feed::Feed;
+pub use self::reconnection::attach;
 pub(crate) use self::tasks::Tasks;
 use crate::link::{Link, Mode, standard_streams};
 use crate::resources::Declared;
@@ -77,35 +77,36 @@ impl Host {
     }
 
     /// Like [`Self::serve_standard_streams`], and gives a submitter that falls silent the `grace`
-    /// time to [`attach`] to `name`. All runs of a job give this host the same `post`.
+    /// time to [`attach`] to `name`. All runs of a job give this host the same `job_socket`.
     #[compile_once]
     pub async fn serve_session(
         self: &Arc<Self>,
         name: &str,
-        post: &str,
+        job_socket: &str,
         grace: Duration,
     ) -> io::Result<()> {
         let (link, session) = Link::resumable(Mode::Server);
         let is_deserted = session.doubt();
-        let connect = door::keep_connected(session, standard_streams()?, name, grace);
+        let connect = reconnection::keep_connected(session, standard_streams()?, name, grace);
 
-        let relieved = CancellationToken::new();
+        let superseded = CancellationToken::new();
         let work = async {
-            let post = door::relieve(post).await;
+            let listener = reconnection::take_over(job_socket).await;
             let mut successor = None;
-            let yield_post = async {
-                successor = Some(door::next_relief(post.as_ref(), is_deserted).await);
-                relieved.cancel();
+            let make_way = async {
+                successor =
+                    Some(reconnection::next_successor(listener.as_ref(), is_deserted).await);
+                superseded.cancel();
                 std::future::pending().await
             };
             tokio::select! {
                 _ = agent::serve(self, link, agent::Slots::OfSubmitter) => {}
-                never = yield_post => never,
+                never = make_way => never,
             }
-            // The successor takes the post as soon as its connection closes.
-            drop((post, successor));
+            // The successor binds the socket as soon as its connection closes.
+            drop((listener, successor));
         };
-        tokio::join!(work, relieved.run_until_cancelled(connect));
+        tokio::join!(work, superseded.run_until_cancelled(connect));
         Ok(())
     }
 

@@ -6,11 +6,11 @@ mod allocation;
 mod grant;
 mod login;
 mod program;
+mod reconnector;
 mod sbatch;
 mod seats;
 mod shell;
 mod slurm;
-mod tether;
 mod work;
 
 use std::convert::Infallible;
@@ -34,11 +34,11 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 pub use self::login::{Login, Logins};
+use self::reconnector::Reconnector;
 pub use self::sbatch::Sbatch;
 pub use self::seats::Seats;
 use self::seats::State;
 use self::shell::{Agent, Connection, Shell};
-use self::tether::Tether;
 use self::work::Work;
 use crate::calls::Calls;
 use crate::link::{End, Link, Mode};
@@ -252,8 +252,9 @@ impl<'a> Pool<'a> {
     async fn employ(&self, login: &Login, idle: Option<Duration>) -> Result<Ending, Error> {
         // Slurm ends a step whose connection is gone, and the hosts of calls have no grace time.
         let can_reconnect = !login.is_node && !self.grace.is_zero();
-        let tether = can_reconnect.then(|| Tether::new(login, self.grace, self.warn));
-        let arguments = tether.as_ref().map(|tether| tether.arguments(&self.status.name));
+        let reconnector = can_reconnect.then(|| Reconnector::new(login, self.grace, self.warn));
+        let arguments =
+            reconnector.as_ref().map(|reconnector| reconnector.arguments(&self.status.name));
         let agent = match &arguments {
             Some(arguments) => Agent::Own { arguments, path: "" },
             None => self.work.agent(),
@@ -267,8 +268,8 @@ impl<'a> Pool<'a> {
             Some(Ok(started)) => started,
         };
 
-        let (ending, last_words) = match tether {
-            Some(tether) => Box::pin(self.use_session(&tether, started, login)).await?,
+        let (ending, last_words) = match reconnector {
+            Some(reconnector) => Box::pin(self.use_session(&reconnector, started, login)).await?,
             None => Box::pin(self.use_connection(started, login, idle)).await?,
         };
         Ok(match ending {
@@ -301,7 +302,7 @@ impl<'a> Pool<'a> {
     /// Like [`Self::use_connection`], for a link that outlasts its first connection.
     async fn use_session(
         &self,
-        tether: &Tether<'_>,
+        reconnector: &Reconnector<'_>,
         first: (Shell, Connection),
         login: &Login,
     ) -> Result<(Ending, Option<String>), Error> {
@@ -309,7 +310,7 @@ impl<'a> Pool<'a> {
         let (crash, has_crashed) = oneshot::channel();
         let work = self.use_link(link, Some(login), None, has_crashed.map(|told| told.is_ok()));
 
-        let (ending, last_words) = tokio::join!(work, tether.hold(session, first, crash));
+        let (ending, last_words) = tokio::join!(work, reconnector.hold(session, first, crash));
         Ok((ending?, last_words))
     }
 

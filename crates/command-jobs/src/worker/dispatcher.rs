@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::colleagues::Colleagues;
-use super::flights::Flight;
 use super::gate::Gate;
 use super::health::Health;
+use super::remote_runs::RemoteRun;
 use super::retries::{Next, Retries};
 use super::{Assignment, Member, Remote, Submitter};
 use crate::history::stamp_of;
@@ -55,7 +55,7 @@ pub(super) struct Dispatcher {
 }
 
 /// A run of a command that has ended.
-pub(super) struct Landing {
+pub(super) struct EndedRun {
     verdict: Verdict,
     recording: Recording,
     /// The claim and the machine that have started it.
@@ -114,7 +114,7 @@ impl Dispatcher {
 
         let health = &self.gate.health;
         let mut history = self.retries.read(task.index).await;
-        if self.find_flight(&task).is_none()
+        if self.find_remote_run(&task).is_none()
             && let Some(decline) = self.retries.decline(&history, health.is_failing()).await
         {
             if decline.is_idle {
@@ -123,12 +123,12 @@ impl Dispatcher {
             return Err(Failed::postpone(DECLINED_DELAY, "it has failed on this machine"));
         }
         loop {
-            if self.find_flight(&task).is_none() {
+            if self.find_remote_run(&task).is_none() {
                 self.wait_for_turn(&task).await?;
             }
             let began = Instant::now();
-            let landing = health.watch(Box::pin(self.attempt(&task, history.lacked_room))).await?;
-            let Landing { verdict, recording, task: started, dispatcher } = landing;
+            let ended = health.watch(Box::pin(self.attempt(&task, history.lacked_room))).await?;
+            let EndedRun { verdict, recording, task: started, dispatcher } = ended;
             let is_final = matches!(verdict, Err(Setback::OfTask(_)));
             history.lacked_room = matches!(verdict, Err(Setback::NoRoom(_)));
             let ran = match verdict {
@@ -161,40 +161,40 @@ impl Dispatcher {
         self: &Arc<Self>,
         task: &Task<Input>,
         runs_alone: bool,
-    ) -> TaskResult<Landing> {
+    ) -> TaskResult<EndedRun> {
         let Some(submitter) = &self.submitter else {
-            return Ok(self.clone().fly(task.clone(), runs_alone, task.stopping()).await);
+            return Ok(self.clone().execute(task.clone(), runs_alone, task.stopping()).await);
         };
 
-        let flight = match (self.find_flight(task), self.site.link()) {
-            (Some(flight), _) => flight,
+        let remote_run = match (self.find_remote_run(task), self.site.link()) {
+            (Some(remote_run), _) => remote_run,
             (None, Some(link)) if link.is_resumable() => {
                 let stop = CancellationToken::new();
                 let run =
-                    self.clone().fly(task.clone(), runs_alone, stop.clone().cancelled_owned());
-                submitter.flights.add(task.index, Box::pin(run), stop)
+                    self.clone().execute(task.clone(), runs_alone, stop.clone().cancelled_owned());
+                submitter.remote_runs.add(task.index, Box::pin(run), stop)
             }
             (None, _) => {
-                return Ok(self.clone().fly(task.clone(), runs_alone, task.stopping()).await);
+                return Ok(self.clone().execute(task.clone(), runs_alone, task.stopping()).await);
             }
         };
         let patience = submitter.lease.saturating_mul(LEASES_OF_PATIENCE);
-        flight.follow(task, patience).await.ok_or_else(Failed::release)
+        remote_run.follow(task, patience).await.ok_or_else(Failed::release)
     }
 
-    fn find_flight(&self, task: &Task<Input>) -> Option<Arc<Flight>> {
-        self.submitter.as_ref()?.flights.find(task.index)
+    fn find_remote_run(&self, task: &Task<Input>) -> Option<Arc<RemoteRun>> {
+        self.submitter.as_ref()?.remote_runs.find(task.index)
     }
 
-    async fn fly(
+    async fn execute(
         self: Arc<Self>,
         task: Task<Input>,
         runs_alone: bool,
         stop: impl Future<Output = ()>,
-    ) -> Landing {
+    ) -> EndedRun {
         let recording = self.site.recording();
         let verdict = self.run_once(&task, runs_alone, &recording, stop).await;
-        Landing { verdict, recording, task, dispatcher: self }
+        EndedRun { verdict, recording, task, dispatcher: self }
     }
 
     async fn run_once(

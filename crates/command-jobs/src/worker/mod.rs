@@ -3,12 +3,12 @@
 mod colleagues;
 mod contact;
 mod dispatcher;
-mod flights;
 mod gate;
 mod health;
 mod live;
 mod member;
 mod remote;
+mod remote_runs;
 mod retries;
 
 use std::convert::Infallible;
@@ -24,10 +24,10 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::contact::{Contact, beside};
 pub(crate) use self::dispatcher::Site;
-pub use self::flights::Flights;
 pub use self::live::{Lines, Live};
 pub(crate) use self::member::Member;
 pub(crate) use self::remote::Remote;
+pub use self::remote_runs::RemoteRuns;
 use crate::Warn;
 use crate::host::{Executor, Host, agent};
 use crate::link::{Link, Mode};
@@ -67,7 +67,7 @@ pub struct Submitter {
     pub seats: Arc<Seats>,
     pub live: Option<Arc<Live>>,
     pub lease: Duration,
-    pub flights: Arc<Flights>,
+    pub remote_runs: Arc<RemoteRuns>,
     /// The engine would count the death of this process against the tasks that it holds.
     pub crashes: Arc<Crashes>,
 }

@@ -40,8 +40,8 @@ async fn serve() -> Result<(), Failure> {
 
     let milliseconds = argument(4).and_then(|text| text.parse().ok());
     let served = match argument(2).zip(argument(3)).zip(milliseconds) {
-        Some(((name, post), grace)) => {
-            host.serve_session(&name, &post, Duration::from_millis(grace)).await
+        Some(((name, job_socket), grace)) => {
+            host.serve_session(&name, &job_socket, Duration::from_millis(grace)).await
         }
         None => host.serve_standard_streams().await,
     };

@@ -398,7 +398,7 @@ impl RunArguments {
             seats: Arc::default(),
             live: output.line_buffer.then(|| Arc::new(Live::new(output.keep_order))),
             lease: self.lease,
-            flights: Arc::default(),
+            remote_runs: Arc::default(),
             crashes: Arc::default(),
         }
     }

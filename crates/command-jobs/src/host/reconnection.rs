@@ -22,7 +22,7 @@ use crate::link::{Break, End, Session, standard_streams};
 /// the wait after a closed connection is this part of a lease.
 const CLOSED_PARTS_OF_LEASE: u32 = 3;
 /// It exceeds the time in which a worker ends its commands.
-const RELIEF_TIMEOUT: Duration = Duration::from_secs(10);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Connects the standard streams to the session with this name. Fails if it has ended.
@@ -39,21 +39,24 @@ pub async fn attach(name: &str) -> io::Result<()> {
     }
 }
 
-/// Ends the commands of the earlier worker with this `post`, if its submitter is silent, and waits
-/// for that. Returns the door at which a later worker does the same.
-pub(super) async fn relieve(post: &str) -> Option<Door> {
-    if let Ok(mut earlier) = UnixStream::connect(path_of(post)).await {
-        let _ = timeout(RELIEF_TIMEOUT, earlier.read_u8()).await;
+/// Ends the commands of the earlier worker at `job_socket`, if its submitter is silent, and waits
+/// for that. Returns the listener at which a later worker does the same.
+pub(super) async fn take_over(job_socket: &str) -> Option<Listener> {
+    if let Ok(mut earlier) = UnixStream::connect(path_of(job_socket)).await {
+        let _ = timeout(TAKEOVER_TIMEOUT, earlier.read_u8()).await;
     }
-    Door::open(post).ok()
+    Listener::open(job_socket).ok()
 }
 
 /// Resolves when a later worker asks while `is_deserted` holds. That waits until the result is
 /// dropped.
-pub(super) async fn next_relief(post: Option<&Door>, is_deserted: impl Fn() -> bool) -> UnixStream {
-    let Some(post) = post else { return pending().await };
+pub(super) async fn next_successor(
+    listener: Option<&Listener>,
+    is_deserted: impl Fn() -> bool,
+) -> UnixStream {
+    let Some(listener) = listener else { return pending().await };
     loop {
-        let later = post.accept().await;
+        let later = listener.accept().await;
         if is_deserted() {
             return later;
         }
@@ -68,25 +71,25 @@ pub(super) async fn keep_connected(
     name: &str,
     grace: Duration,
 ) {
-    let Ok(door) = Door::open(name) else {
+    let Ok(listener) = Listener::open(name) else {
         return drop(session.carry(first).await);
     };
 
-    let mut next = door.carry(&mut session, first, grace).await;
+    let mut next = listener.carry(&mut session, first, grace).await;
     while let Some(connection) = next {
-        next = door.carry(&mut session, connection, grace).await;
+        next = listener.carry(&mut session, connection, grace).await;
     }
 }
 
-pub(super) struct Door {
-    listener: UnixListener,
+pub(super) struct Listener {
+    socket: UnixListener,
     path: PathBuf,
 }
 
-impl Door {
+impl Listener {
     fn open(name: &str) -> io::Result<Self> {
         let path = path_of(name);
-        Ok(Self { listener: UnixListener::bind(&path)?, path })
+        Ok(Self { socket: UnixListener::bind(&path)?, path })
     }
 
     /// Returns the connection that follows this one.
@@ -114,7 +117,7 @@ impl Door {
 
     async fn accept(&self) -> UnixStream {
         loop {
-            match self.listener.accept().await {
+            match self.socket.accept().await {
                 Ok((socket, _)) if require_same_user(&socket).is_ok() => return socket,
                 Ok(_) => {}
                 // The tasks can have taken all file descriptors.
@@ -124,7 +127,7 @@ impl Door {
     }
 }
 
-impl Drop for Door {
+impl Drop for Listener {
     fn drop(&mut self) {
         // On Linux there is no file.
         let _ = std::fs::remove_file(&self.path);

@@ -21,7 +21,7 @@ const LOGIN_PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration:
 /// A longer time could overflow the clock.
 const WAIT_MAX: Duration = Duration::from_hours(365 * 24);
 
-pub(super) struct Tether<'a> {
+pub(super) struct Reconnector<'a> {
     login: &'a Login,
     grace: Duration,
     warn: Warn,
@@ -36,7 +36,7 @@ struct Outage {
     reason: String,
 }
 
-impl<'a> Tether<'a> {
+impl<'a> Reconnector<'a> {
     pub(super) fn new(login: &'a Login, grace: Duration, warn: Warn) -> Self {
         Self { login, grace, warn, name: format!("{:016x}", rand::random::<u64>()) }
     }
@@ -45,9 +45,9 @@ impl<'a> Tether<'a> {
     pub(super) fn arguments(&self, job: &str) -> String {
         let own_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let seat = format!("{own_name} {job} {}", self.login.name);
-        let post = format!("{:08x}", crc32c::crc32c(seat.as_bytes()));
+        let job_socket = format!("{:08x}", crc32c::crc32c(seat.as_bytes()));
         let milliseconds = u64::try_from(self.grace.as_millis()).unwrap_or(u64::MAX);
-        format!("{AGENT_FLAG} {} {post} {milliseconds}", self.name)
+        format!("{AGENT_FLAG} {} {job_socket} {milliseconds}", self.name)
     }
 
     /// Carries `session` until its link is closed or given up, and returns the reason if there is

@@ -12,22 +12,22 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::dispatcher::Landing;
+use super::dispatcher::EndedRun;
 use crate::stored::Input;
 
 /// The commands that run over resumable links, by the index of their task.
 #[derive(Default)]
-pub struct Flights(Mutex<BTreeMap<u64, Weak<Flight>>>);
+pub struct RemoteRuns(Mutex<BTreeMap<u64, Weak<RemoteRun>>>);
 
 /// One run of a command. Dropping it ends that.
-pub(super) struct Flight {
-    /// `None` once a holder has its landing.
-    run: tokio::sync::Mutex<Option<BoxFuture<'static, Landing>>>,
+pub(super) struct RemoteRun {
+    /// `None` once a holder has its result.
+    run: tokio::sync::Mutex<Option<BoxFuture<'static, EndedRun>>>,
     stop: CancellationToken,
 }
 
-impl Flights {
-    pub(super) fn find(&self, index: u64) -> Option<Arc<Flight>> {
+impl RemoteRuns {
+    pub(super) fn find(&self, index: u64) -> Option<Arc<RemoteRun>> {
         self.0.lock().get(&index)?.upgrade()
     }
 
@@ -35,32 +35,32 @@ impl Flights {
     pub(super) fn add(
         &self,
         index: u64,
-        run: BoxFuture<'static, Landing>,
+        run: BoxFuture<'static, EndedRun>,
         stop: CancellationToken,
-    ) -> Arc<Flight> {
-        let flight = Arc::new(Flight { run: Some(run).into(), stop });
+    ) -> Arc<RemoteRun> {
+        let remote_run = Arc::new(RemoteRun { run: Some(run).into(), stop });
 
-        let mut flights = self.0.lock();
-        flights.retain(|_, flight| flight.strong_count() > 0);
-        flights.insert(index, Arc::downgrade(&flight));
-        flight
+        let mut remote_runs = self.0.lock();
+        remote_runs.retain(|_, remote_run| remote_run.strong_count() > 0);
+        remote_runs.insert(index, Arc::downgrade(&remote_run));
+        remote_run
     }
 }
 
-impl Flight {
+impl RemoteRun {
     /// Waits for the command on behalf of `task`. Returns `None` if an earlier holder has got its
-    /// landing, or if the task loses its lease. The command then waits for a further holder for
+    /// result, or if the task loses its lease. The command then waits for a further holder for
     /// the time of `patience`.
     pub(super) async fn follow(
         self: Arc<Self>,
         task: &Task<Input>,
         patience: Duration,
-    ) -> Option<Landing> {
-        let land = async {
+    ) -> Option<EndedRun> {
+        let end = async {
             let mut run = self.run.lock().await;
-            let landing = run.as_mut()?.await;
+            let ended = run.as_mut()?.await;
             *run = None;
-            Some(landing)
+            Some(ended)
         };
         let lose = async {
             task.stopping().await;
@@ -72,7 +72,7 @@ impl Flight {
         tokio::select! {
             biased;
             () = lose => {}
-            landing = land => return landing,
+            ended = end => return ended,
         }
 
         althing_spawn::task(async move {
