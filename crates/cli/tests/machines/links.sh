@@ -78,11 +78,21 @@ eventually is_quiet 1
 have ended 4
 rm -r /srv/t
 
-: Ctrl-C ends the work at once, and three deaths of the submitter fail no task.
-for signal in INT KILL KILL KILL; do
+: Ctrl-C ends the work at once, where a closed connection would leave it a third of a lease.
+lease=1h begin --reconnect 1h
+kill -INT $run
+exits 130 wait $run
+for n in 1 2; do eventually is_quiet $n; done
+rm -r /srv/t
+lease=1h begin
+touch /srv/t/go
+require_one_start_each
+
+: Three deaths of the submitter fail no task.
+for _ in 1 2 3; do
     begin --reconnect 1h
-    kill -$signal $run
-    exits $((128 + $(kill -l $signal))) wait $run
+    kill -KILL $run
+    exits 137 wait $run
     for n in 1 2; do eventually is_quiet $n; done
     rm -r /srv/t
 done
