@@ -1,6 +1,6 @@
 //! `althing run` without a name.
 
-use crate::support::{Background, Site, feed, wait_until};
+use crate::support::{Background, Cluster, Site, feed, wait_until};
 
 #[test]
 fn a_job_that_has_succeeded_or_whose_reader_has_left_is_forgotten() {
@@ -159,4 +159,20 @@ fn files_after_a_lone_program_are_executed_only_with_consent_or_a_warning() {
     }
     let (code, _, said) = site.enter("echo 'echo a' | althing run cksum --replace --quiet");
     assert_eq!((code, &*said), (Some(0), ""));
+}
+
+#[test]
+fn deaths_of_the_submitter_fail_no_task_on_an_engine_that_others_can_join() {
+    let site = Site::new();
+    let cluster = Cluster::start(1, &[]);
+    let line = format!(
+        "exec althing run --endpoints {} --lease 2s -- \
+         'echo >>ran; [ $(wc -l <ran) -gt 3 ] || {{ kill -9 $(cat pid); sleep 99; }}; echo {{}}' ::: a",
+        cluster.endpoints()
+    );
+
+    let runs = [(); 4].map(|()| site.enter(&format!("unset ALTHING_ENGINE; echo $$ >pid; {line}")));
+    let [.., (code, printed, said)] = &runs;
+    assert_eq!((*code, &**printed), (Some(0), "a\n"), "{said}");
+    assert_eq!(site.file("ran").lines().count(), 4);
 }
