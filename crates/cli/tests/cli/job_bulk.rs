@@ -214,3 +214,41 @@ fn only_a_file_without_other_tables_is_rebuilt() {
         assert_eq!(pages.map(|count| count < 256), Ok(is_rebuilt));
     }
 }
+
+#[test]
+fn no_other_line_appends_to_the_output_of_an_interrupted_filter() {
+    let filter = Appending::interrupted("", 24_000_000);
+    let line = &filter.line;
+    for other in [
+        line.replace("run ", "run --replace "),
+        line.replace("-N1", "-N2"),
+        line.replace("run ", "run --tag "),
+        format!("{line} 2>>out"),
+    ] {
+        assert_eq!(filter.site.enter(&other).0, Some(2), "{other}");
+    }
+
+    filter.site.bash("truncate -s 48000006 out");
+    assert_eq!(filter.finish(), "3 4");
+    assert_eq!(filter.site.enter("echo a | althing run --pipe cat >>out").0, Some(0));
+}
+
+#[test]
+fn a_named_filter_appends_only_the_output_of_new_blocks() {
+    let site = Site::new();
+    let run = "althing run j --pipe -N2 -- cat";
+    site.enter(&format!("seq 4 | {run} >out; seq 8 | {run} >>out; seq 8 | {run} >>out"));
+    assert_eq!(site.file("out"), site.bash("seq 8"));
+}
+
+#[test]
+fn results_that_are_appended_twice_get_a_warning() {
+    let site = Site::new();
+    let script = "[ {} = a -o -e go ] || { until [ -s out ]; do sleep 0.1; done; touch waits; \
+                  sleep 99; }; echo {}";
+    let line = format!("althing run --quiet -j1 '{script}' ::: a b >>out");
+    site.interrupt(&line);
+
+    let (code, _, said) = site.enter(&format!("touch go; {line}"));
+    assert!(code == Some(0) && said.contains("appended again"), "{said}");
+}

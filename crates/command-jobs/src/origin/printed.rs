@@ -2,19 +2,21 @@
 //!
 //! The job records where its output begins in that file, and each result has the size and the
 //! checksum of its part. So the file proves which blocks need neither run nor print again, also
-//! after a crash of the machine. The calls of this module block.
+//! after a crash of the machine. An attribute of the file tells any other job that this output is
+//! unfinished. The calls of this module block.
 
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io::{self, Read as _, Seek as _};
 use std::ops::Range;
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
+use std::sync::Once;
 
 use crc32c::{Crc32cReader, crc32c, crc32c_append, crc32c_combine};
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
-use rustix::fs::{OFlags, fcntl_getfl, fstat};
+use rustix::fs::{OFlags, XattrFlags, fcntl_getfl, fgetxattr, fremovexattr, fsetxattr, fstat};
 
 use super::Earlier;
 use crate::Invalid;
@@ -24,6 +26,10 @@ use crate::spool::Spool;
 use crate::stored::{FinishedCommand, Input, Printed};
 
 const CHUNK_BYTES: u64 = 1 << 20;
+/// The attribute has the offset, size and checksum of the start of the output. Without those it
+/// would outlast the content, which `>` replaces.
+const MARK: &str = "user.althing.unfinished";
+const MARKED_BYTES_MAX: u64 = 4096;
 
 /// Standard output, if it is a file that this process extends.
 pub struct OutputFile {
@@ -31,6 +37,7 @@ pub struct OutputFile {
     printed: Printed,
     /// What the file has after [`Self::printed`], and what the next results must therefore repeat.
     unconfirmed: Mutex<Range<u64>>,
+    marking: Once,
 }
 
 /// What each finished task has printed, by its index.
@@ -45,7 +52,8 @@ pub(super) struct Part {
 }
 
 impl OutputFile {
-    /// Returns `None` also if the file cannot be read, or gets standard error too.
+    /// Returns `None` also if the file cannot be read, gets standard error too, or is that of another
+    /// run.
     pub fn open() -> Option<Self> {
         let mut stdout = File::from(io::stdout().as_fd().try_clone_to_owned().ok()?);
         let found = stdout.metadata().ok().filter(|found| found.is_file())?;
@@ -57,25 +65,54 @@ impl OutputFile {
             return None;
         }
 
-        Some(Self {
-            file: File::open("/dev/stdout").ok()?,
+        let file = File::open("/dev/stdout").ok()?;
+        let is_shared = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+        (!is_shared).then(|| Self {
+            file,
             printed: Printed { offset: found.len(), ..Printed::default() },
             unconfirmed: Mutex::new(found.len()..found.len()),
+            marking: Once::new(),
         })
+    }
+
+    /// Returns whether standard output is a file with data that `>>` has opened.
+    pub fn follows_data() -> bool {
+        let appends = fcntl_getfl(io::stdout()).is_ok_and(|flags| flags.contains(OFlags::APPEND));
+        appends && fstat(io::stdout()).is_ok_and(|found| found.st_size > 0)
     }
 
     pub const fn printed(&self) -> &Printed {
         &self.printed
     }
 
+    /// Returns whether a run was interrupted after it had printed to the file.
+    pub fn is_marked(&self) -> bool {
+        let mut value = [0; 100];
+        let length = fgetxattr(&self.file, MARK, &mut value).unwrap_or(0);
+        let start = serde_json::from_slice(&value[..length]).ok();
+        start.is_some_and(|(at, bytes, checksum)| self.has(at, bytes, checksum).unwrap_or(false))
+    }
+
+    /// Marks the output as unfinished, once there is some. Not every disk can do that.
+    pub fn mark(&self) {
+        let at = self.printed.offset;
+        let end = self.file.metadata().map_or(0, |found| found.len()).min(at + MARKED_BYTES_MAX);
+        if end > at {
+            self.marking.call_once(|| {
+                let Ok(start) = read(&self.file, at..end) else { return };
+                let value = serde_json::json!([at, start.len(), crc32c(&start)]).to_string();
+                let _ = fsetxattr(&self.file, MARK, value.as_bytes(), XattrFlags::empty());
+            });
+        }
+    }
+
+    pub fn unmark(&self) {
+        let _ = fremovexattr(&self.file, MARK);
+    }
+
     /// Looks for the output of the run that has `recorded` this. It changes nothing if the file has
-    /// none, or has all tasks of a job that `repeats` so many.
-    pub fn find(
-        &mut self,
-        recorded: Printed,
-        earlier: &Earlier,
-        repeats: Option<u64>,
-    ) -> Result<(), Invalid> {
+    /// none.
+    pub fn find(&mut self, recorded: Printed, earlier: &Earlier) -> Result<(), Invalid> {
         let size = self.printed.offset;
         if size <= recorded.offset {
             return Ok(());
@@ -99,9 +136,7 @@ impl OutputFile {
             None => false,
         };
 
-        let is_own = recorded.is_continued || printed.bytes > 0 || begins_with_next;
-        let is_whole = repeats.is_some_and(|total| printed.tasks >= total);
-        if is_own && !is_whole {
+        if recorded.is_continued || printed.bytes > 0 || begins_with_next {
             self.printed = Printed { is_continued: true, ..printed };
             *self.unconfirmed.get_mut() = rest;
         }
@@ -207,8 +242,9 @@ fn unreadable(error: io::Error) -> Invalid {
 
 fn mismatch_at(offset: u64) -> Invalid {
     Invalid::new(format!("the output file differs from the job's output after {offset} bytes"))
-        .cause(
-            "a task has printed something else than before, or another program has written there",
-        )
-        .hint(format!("cut the file with `truncate -s {offset} FILE`, and repeat the command"))
+        .cause("a block has failed there or prints something else each time, or it is another file")
+        .hint(format!(
+            "check the name of the file; if only this job writes to it, cut it with `truncate -s \
+             {offset} FILE`, and repeat the command"
+        ))
 }

@@ -139,6 +139,7 @@ impl Draft {
         if let Some(found) = &status {
             earlier = output.resume(found, earlier, identity, &setting.description)?;
         }
+        output.require_clean_end()?;
 
         let mut history = match status.as_ref().filter(|_| lists.is_some()) {
             Some(status) => History::read(&job, status).await?,

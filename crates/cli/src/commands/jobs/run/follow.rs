@@ -93,6 +93,7 @@ impl Follower<'_> {
             Err(error) = origin.settle_all(&self.run.job, id) => return Err(error.into()),
         };
         if is_complete {
+            self.printer.file.iter().for_each(|file| file.unmark());
             origin.finish().await?;
         }
         Ok(is_complete)

@@ -104,6 +104,10 @@ impl Run<'_> {
         };
         Err(match status.failed {
             0 => failure,
+            _ if !is_kept && self.parameters.printed.is_some() => failure.hint(format!(
+                "{}, then this command with --resume-failed and >> FILE",
+                command("failed")
+            )),
             _ if !is_kept => {
                 failure.hint(format!("{}, then this command with --replace", command("failed")))
             }
@@ -121,6 +125,10 @@ impl Run<'_> {
     ///
     /// It warns also under `--quiet`, because a crontab would otherwise do nothing in silence.
     pub(super) fn warn_if_nothing_ran(&self, status: &Status, tally: Option<&Tally>) -> bool {
+        if status.total == Some(0) && self.description.reads_blocks {
+            eprint_line("warning: nothing ran: there is no input");
+            return true;
+        }
         if status.total == Some(0) {
             eprint_line(
                 "warning: nothing ran: there is no input; the command runs once for each word \
@@ -136,7 +144,11 @@ impl Run<'_> {
         let latest = latest.filter(|it| (1..1 << 36).contains(&it.as_secs()));
         let time = latest.map(|it| humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + it));
         let time = time.map(|it| format!(" at {it}")).unwrap_or_default();
-        if !self.arguments.is_resuming() {
+        let completes_file = self
+            .parameters
+            .printed
+            .is_some_and(|printed| printed.is_continued && Some(printed.tasks) < status.total);
+        if !self.arguments.is_resuming() && !completes_file {
             eprint_line(format!(
                 "warning: nothing ran: the job `{}` had finished{time}, and its results are old; \
                  --replace runs the inputs again",
