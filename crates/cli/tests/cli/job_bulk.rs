@@ -252,3 +252,13 @@ fn results_that_are_appended_twice_get_a_warning() {
     let (code, _, said) = site.enter(&format!("touch go; {line}"));
     assert!(code == Some(0) && said.contains("appended again"), "{said}");
 }
+
+#[test]
+fn a_corrected_reduction_of_large_output_runs_no_block_again() {
+    let site = Site::new();
+    let run = "seq 2 | althing run --pipe -N1 --resume --reduce";
+    let command = "'echo >>ran; head -c 40000000 /dev/zero'";
+    assert_eq!(site.enter(&format!("{run} false -- {command}")).0, Some(1));
+    assert_eq!(site.enter(&format!("{run} 'wc -c' -- {command}")).1.trim(), "80000000");
+    assert_eq!(site.file("ran"), "\n\n");
+}

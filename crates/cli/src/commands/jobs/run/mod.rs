@@ -183,7 +183,7 @@ impl<'a> Run<'a> {
         }
         origin.set_comparing(before.is_some());
         if description.reads_blocks {
-            origin.transit.store_at_most(output_allowance(connection, identity));
+            origin.transit.store_at_most(output_allowance(connection, arguments));
         }
         if description.files.is_some() {
             arguments.files.kept_note(name).inspect(|text| note(format, text));
@@ -383,8 +383,10 @@ impl<'a> Run<'a> {
 }
 
 /// Returns how much of the output of blocks the engine gets, for a further run to print.
-fn output_allowance(connection: &Connection, identity: &Identity) -> u64 {
-    let wanted = if identity.is_named() { u64::MAX } else { UNNAMED_OUTPUT_BYTES_MAX };
+fn output_allowance(connection: &Connection, arguments: &RunArguments) -> u64 {
+    let output = &arguments.output;
+    let is_kept = arguments.name.is_some() || output.results.is_some() || output.reduce.is_some();
+    let wanted = if is_kept { u64::MAX } else { UNNAMED_OUTPUT_BYTES_MAX };
     let room = connection.file.as_ref().and_then(LocalFile::room);
     room.map_or(wanted, |room| wanted.min(room - FREE_BYTES.min(room / 2)))
 }
