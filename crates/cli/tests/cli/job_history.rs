@@ -192,3 +192,14 @@ fn the_open_tasks_of_a_cluster_are_known_too(system: System) {
     prints("run j --detach -- echo {#} {} ::: b d");
     assert_eq!(prints("run j -- echo {#} {} ::: a b c d"), "3 a\n1 b\n4 c\n2 d\n");
 }
+
+#[test]
+fn a_named_job_says_that_its_results_are_from_an_older_script() {
+    let site = Site::new();
+    site.enter("echo 'echo old' >script; althing run j -- sh script ::: a");
+
+    let edited = "echo 'echo newer' >script; althing run j --quiet -- sh script ::: a b";
+    let (code, printed, said) = site.enter(edited);
+    assert_eq!((code, &*printed), (Some(0), "old\nnewer\n"));
+    assert!(said.contains("1 results of `j` are from an older version of its script"), "{said}");
+}

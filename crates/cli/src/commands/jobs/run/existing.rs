@@ -120,9 +120,18 @@ pub(super) fn require_same_files(
     stale: &[Stale],
 ) -> Result<(), Failure> {
     let stored = Parameters::of(before);
-    // The user of a name expects old results.
-    let has_other_script =
-        arguments.name.is_none() && stored.scripts_stamp != parameters.scripts_stamp;
+    let has_other_script = stored.scripts_stamp != parameters.scripts_stamp;
+    // The user of a name expects old results, and the jobs of version 0.2 have no stamp.
+    let is_noted = arguments.name.is_some() && stored.scripts_stamp.is_some();
+    if has_other_script && is_noted && before.done > 0 {
+        eprint_line(format!(
+            "warning: {} results of `{}` are from an older version of its script; --replace runs \
+             all again",
+            before.done, before.name
+        ));
+    }
+
+    let has_other_script = has_other_script && arguments.name.is_none();
     let (files, count) = match stale {
         _ if before.done > 0 && stored.common_stamp != parameters.common_stamp => {
             ("a --basefile".to_owned(), before.done)
