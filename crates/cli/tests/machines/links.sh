@@ -78,6 +78,22 @@ eventually is_quiet 1
 have ended 4
 rm -r /srv/t
 
+: So does a run that ends before it takes the host for silent. No other host starts meanwhile.
+lease=20s begin
+ip link set v1 down
+sleep 2
+kill -INT $run
+exits 130 wait $run
+grep 'has not reached h1' log
+ip link set v1 up
+rm -r /srv/t
+lease=20s start --setup '[ $(hostname) = h2 ] || { sleep 3; cp /srv/t/began /srv/t/early || true; }' &
+run=$!
+eventually have began 4
+[ ! -e /srv/t/early ]
+touch /srv/t/go
+require_one_start_each
+
 : Ctrl-C ends the work at once, where a closed connection would leave it a third of a lease.
 lease=1h begin --reconnect 1h
 kill -INT $run

@@ -73,6 +73,8 @@ pub struct Pool<'a> {
     setup: Option<&'a str>,
     /// How long the tasks of an ssh host outlast a silent connection.
     grace: Duration,
+    /// How long the first machines wait for the others. See [`Seats::first_answers`].
+    patience: Duration,
     /// The number of tasks that the newest node of Slurm runs at once, or zero.
     latest_size: AtomicU32,
     stop: CancellationToken,
@@ -130,6 +132,7 @@ impl<'a> Pool<'a> {
             warn,
             setup: None,
             grace: Duration::ZERO,
+            patience: Duration::ZERO,
             latest_size: AtomicU32::new(0),
             stop: CancellationToken::new(),
         }
@@ -149,6 +152,13 @@ impl<'a> Pool<'a> {
         self
     }
 
+    /// Sets how long a machine waits for the [first answers](Seats::first_answers) of all.
+    #[must_use]
+    pub const fn with_patience(mut self, patience: Duration) -> Self {
+        self.patience = patience;
+        self
+    }
+
     pub(crate) fn for_calls(
         althing: &'a Althing,
         calls: &'a Arc<Calls>,
@@ -164,6 +174,7 @@ impl<'a> Pool<'a> {
             warn: calls.settings.warn,
             setup: None,
             grace: Duration::ZERO,
+            patience: Duration::ZERO,
             latest_size: AtomicU32::new(0),
             stop: CancellationToken::new(),
         }
@@ -359,6 +370,8 @@ impl<'a> Pool<'a> {
         let contact = briefed.contact();
         let member = Member::new(self.althing, &name, worker, &contact.tasks, self.warn);
         let _working = self.seats.occupy(&name);
+        self.stop.run_until_cancelled(self.seats.first_answers(self.patience)).await;
+
         let status = self.status;
         let work = briefed.dispatch(&member, status.id, &ready, self.stop.cancelled());
         let mut ending = None;

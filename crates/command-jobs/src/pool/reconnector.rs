@@ -67,6 +67,10 @@ impl<'a> Reconnector<'a> {
             let carried;
             (carried, session) = AbortOnDropHandle::new(althing_spawn::task(carry)).await.ok()?;
             let Err(Break { end, was_answered }) = carried else {
+                // The run can end before the silence has lasted for a lease.
+                if session.doubt()() {
+                    self.warn_of_commands_left(End::Silent);
+                }
                 drop((session, crash));
                 return shell.finish().await;
             };

@@ -1,12 +1,15 @@
 //! How the machines of a pool are doing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use althing::ErrorKind;
 use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
 
 /// A run in which no machine has ever answered gives up after this many tries of each.
 const TRIES_MAX: u32 = 5;
+const ANSWER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub struct Seats {
@@ -83,6 +86,19 @@ impl Seats {
                 .map(|(name, _)| name.clone()),
         );
         names
+    }
+
+    /// Resolves when each host has answered or failed, or after `patience`. One that answers has
+    /// ended the commands that an earlier run could not reach, and no other may repeat them before.
+    pub async fn first_answers(&self, patience: Duration) {
+        let is_starting =
+            || self.states.lock().values().any(|state| matches!(state, State::Starting));
+        let answers = async {
+            while is_starting() {
+                sleep(ANSWER_POLL_INTERVAL).await;
+            }
+        };
+        let _ = timeout(patience, answers).await;
     }
 
     pub(super) fn is_starting(&self, name: &str) -> bool {

@@ -310,8 +310,15 @@ impl<'a> Run<'a> {
             keeps_folder: false,
             submitter: Some(self.submitter.clone()),
         };
+        let was_interrupted = self.before.as_ref().is_some_and(|job| !job.phase.has_stopped());
+        let patience = if was_interrupted { self.arguments.lease } else { Duration::ZERO };
+
         let here = async {
             let Some(machine) = &self.machine else { return Ok(()) };
+            tokio::select! {
+                () = self.submitter.seats.first_answers(patience) => {}
+                () = self.leave(Stage::Working) => return Ok(()),
+            }
             tokio::select! {
                 biased;
                 never = machine.publish() => match never {},
@@ -321,9 +328,10 @@ impl<'a> Run<'a> {
         let slots = self.arguments.machine.slots_elsewhere();
         let pool = Pool::new(&self.connection.althing, (&assignment, &self.submitter), slots, warn);
         let pool = pool.with_setup(self.arguments.pool.setup.as_deref());
-        let pool = pool.with_grace(self.arguments.pool.reconnect);
-        Ok(tokio::try_join!(here, pool.work(&self.sources, self.leave(Stage::Working)))
-            .map(drop)?)
+        let pool = pool.with_grace(self.arguments.pool.reconnect).with_patience(patience);
+        // The pool comes first, and so has listed its hosts when this machine looks for them.
+        let elsewhere = pool.work(&self.sources, self.leave(Stage::Working));
+        Ok(tokio::try_join!(biased; elsewhere, here).map(drop)?)
     }
 
     async fn leave(&self, stage: Stage) {
