@@ -40,7 +40,7 @@ const USUAL: [&str; 15] = [
 ];
 
 /// Options of GNU parallel, and what does their work.
-const ADVICE: [(&str, &str); 16] = [
+const ADVICE: [(&str, &str); 18] = [
     ("--cat --fifo", "with --pipe, pass /dev/stdin, or write 'cat > part.{#} && TOOL part.{#}'"),
     ("--round-robin --round --tee", "write --pipepart --block -1 for one block for each slot"),
     (
@@ -64,7 +64,9 @@ const ADVICE: [(&str, &str); 16] = [
         "--load --memfree --memsuspend --noswap --limit",
         "set the number of commands with -j, or write --memory SIZE",
     ),
-    ("--files --outputasfiles --compress", "write --results FOLDER"),
+    ("--files --outputasfiles", "write --results FOLDER"),
+    ("--compress", "leave it out: little output waits in TMPDIR"),
+    ("--retry-failed", "repeat the whole line with --resume-failed"),
     (
         "-i --rpl --er --bnr --dnr --bner --seqreplace",
         "write -I TEXT, or a substitution: {= s/a/b/ =}",
