@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::command::text_of;
 
-/// The machine code of the optimized command on x86-64 Linux.
-const RECORDED_BYTES: u64 = 32_100_000;
+/// The machine code of a release's command on x86-64 Linux, with librdkafka and OpenSSL.
+const RECORDED_BYTES: u64 = 39_250_000;
 /// The command may be a twentieth larger.
 const LIMIT_BYTES: u64 = RECORDED_BYTES + RECORDED_BYTES / 20;
 
