@@ -1,5 +1,5 @@
 //! Checks that dependencies between workspace crates follow the layers in [`LAYER_ORDER`]. Normal,
-//! build and dev dependencies all count.
+//! build and dev dependencies all count, except [`FOR_TESTS_OF_SUBJECTS`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -50,11 +50,18 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
     (&["althing-etcd-api", "althing-tls"], &["althing-node", "althing-etcd-client"]),
     (&["althing-etcd-api", "althing-keyspace"], &["althing-etcd-file"]),
     (&["althing-etcd-file"], &["althing-node"]),
-    (&["althing-node", "althing-etcd-client", "althing-engine-api"], &["althing-engines"]),
+    (&["althing-node", "althing-engine-api"], &["althing-embedded"]),
+    (&["althing-embedded", "althing-etcd-client"], &["althing-engines"]),
     (&["althing-engine-api", "althing-tls"], &["althing-brokers"]),
     (&["althing-brokers"], &["althing-engines"]),
     (&["async-io", "async-net"], &["althing-engines"]),
-    (&["althing-engines"], &["althing"]),
+    // The subjects of the library.
+    (&["althing-engine-api", "althing-macros", "althing-spawn"], &["althing-client"]),
+    (&["althing-client", "althing-ring"], &["althing-work"]),
+    (&["althing-client", "althing-swarm", "althing-tls"], &["althing-share"]),
+    (&["althing-engines", "althing-work"], &["althing-transaction"]),
+    (&["althing-transaction"], &["althing-tasks"]),
+    (&["althing-share", "althing-tasks"], &["althing"]),
     (&["althing", "althing-process", "althing-text"], &["althing-command-jobs"]),
     (&["althing"], &["althing-monitor"]),
     (&["althing-monitor"], &["althing-cli", "althing-python"]),
@@ -65,6 +72,11 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
     // The command's tests and examples use the conformance crate's servers.
     (&["althing-conformance"], &["althing-cli"]),
 ];
+
+/// The tests and examples of a subject may use these too.
+const FOR_TESTS_OF_SUBJECTS: &[&str] = &["althing", "althing-engines"];
+const SUBJECTS: &[&str] =
+    &["althing-client", "althing-share", "althing-tasks", "althing-transaction", "althing-work"];
 
 /// Tool crates. They may depend on any other crate, and no crate may depend on them.
 const TOOL_CRATES: &[&str] =
@@ -88,7 +100,14 @@ fn dependency_graph(metadata: &Value) -> Result<BTreeMap<String, BTreeSet<String
     let mut dependency_graph = BTreeMap::new();
     for package in packages {
         let dependencies = package["dependencies"].as_array().context("no dependencies")?;
-        let inside = dependencies.iter().filter_map(name).filter(|name| members.contains(name));
+        let is_subject = SUBJECTS.iter().any(|subject| package["name"] == *subject);
+        let is_exempt = |dependency: &Value| {
+            let is_for_tests = FOR_TESTS_OF_SUBJECTS.iter().any(|name| dependency["name"] == *name);
+            is_subject && is_for_tests && dependency["kind"] == "dev"
+        };
+
+        let counted = dependencies.iter().filter(|dependency| !is_exempt(dependency));
+        let inside = counted.filter_map(name).filter(|name| members.contains(name));
         dependency_graph
             .insert(name(package).context("a package without a name")?, inside.collect());
     }

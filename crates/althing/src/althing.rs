@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use althing_macros::compile_once;
 
 use crate::EngineUrl;
-use crate::client::{Client, check_weaknesses};
 use crate::engine::{Engine, Guarantees, Kind, Member, Resource};
 use crate::queue::{Feature, GroupName};
-use crate::{Barrier, Election, Error, Group, Kv, Lock, Queue, RwLock, Semaphore};
+use crate::{Barrier, Client, Election, Error, Group, Kv, Lock, Queue, RwLock, Semaphore};
 
 /// A connection to an engine, from which all primitives are created. Clones share the connection.
 ///
@@ -26,15 +26,9 @@ use crate::{Barrier, Election, Error, Group, Kv, Lock, Queue, RwLock, Semaphore}
 /// ```
 #[derive(Clone, Debug)]
 pub struct Althing {
-    pub(crate) client: Arc<Client>,
+    client: Client,
     #[cfg(feature = "schedules")]
-    pub(crate) triggers: Arc<crate::schedule::Triggers>,
-    /// The engine's first server. The route to it gives this machine's address.
-    #[cfg_attr(not(feature = "share"), expect(dead_code, reason = "only peers listen"))]
-    pub(crate) host: Option<Arc<str>>,
-    /// `None` for a custom engine.
-    #[allow(dead_code, reason = "only a build with an SQL engine has an outbox")]
-    pub(crate) url: Option<Arc<EngineUrl>>,
+    triggers: Arc<althing_work::schedule::Triggers>,
 }
 
 impl Althing {
@@ -60,21 +54,8 @@ impl Althing {
     /// # Panics
     /// If called outside a tokio runtime.
     #[compile_once]
-    pub async fn connect_with(mut url: EngineUrl) -> Result<Self, Error> {
-        let whole_url = Some(Arc::new(url.clone()));
-        let accepted = url.take_accepted().to_owned();
-        let host = url.hosts().first().map(|it| it.name.as_str().into());
-        let engine = althing_engines::open(&mut url).await?;
-        let guarantees = engine.guarantees();
-        let accepted = Some(accepted).filter(|_| !url.only_looks());
-        check_weaknesses(&guarantees.engine, &guarantees.weaknesses, accepted.as_deref())?;
-        Ok(Self {
-            client: Arc::new(Client::new(engine, accepted)),
-            #[cfg(feature = "schedules")]
-            triggers: Arc::default(),
-            host,
-            url: whole_url,
-        })
+    pub async fn connect_with(url: EngineUrl) -> Result<Self, Error> {
+        Client::connect(url, open_engine).await.map(Self::of)
     }
 
     /// Returns a `mem:` store that no other connection shares, for a test. Its leases, delays and
@@ -97,12 +78,14 @@ impl Althing {
     /// # Panics
     /// If called outside a tokio runtime.
     pub fn with_engine(engine: Arc<dyn Engine>) -> Self {
+        Self::of(Client::with_engine(engine))
+    }
+
+    fn of(client: Client) -> Self {
         Self {
-            client: Arc::new(Client::new(engine, Some(String::new()))),
+            client,
             #[cfg(feature = "schedules")]
             triggers: Arc::default(),
-            host: None,
-            url: None,
         }
     }
 
@@ -118,12 +101,12 @@ impl Althing {
 
     /// Returns the mutual-exclusion lock with this name. The name is validated on first use.
     pub fn lock(&self, name: &str) -> Lock {
-        Lock::new(&self.client, name)
+        self.client.lock(name)
     }
 
     /// Returns the read-write lock with this name.
     pub fn rw_lock(&self, name: &str) -> RwLock {
-        RwLock::new(&self.client, name)
+        self.client.rw_lock(name)
     }
 
     /// Returns a semaphore that admits up to `permits` holders. All clients must pass the same
@@ -135,17 +118,17 @@ impl Althing {
     /// Like [`Althing::semaphore`], with a plain number. With zero permits, acquiring fails with
     /// [`ErrorKind::Input`](crate::ErrorKind::Input).
     pub fn semaphore_with_permits(&self, name: &str, permits: u32) -> Semaphore {
-        Semaphore::new(&self.client, name, permits)
+        self.client.semaphore(name, permits)
     }
 
     /// Returns the leader election with this name.
     pub fn election(&self, name: &str) -> Election {
-        Election::new(&self.client, name)
+        self.client.election(name)
     }
 
     /// Returns the membership group with this name.
     pub fn group(&self, name: &str) -> Group {
-        Group::new(&self.client, name)
+        self.client.group(name)
     }
 
     /// Returns a barrier that opens each time `parties` clients have arrived.
@@ -156,12 +139,12 @@ impl Althing {
     /// Like [`Althing::barrier`], with a plain number. With zero parties, waiting fails with
     /// [`ErrorKind::Input`](crate::ErrorKind::Input).
     pub fn barrier_with_parties(&self, name: &str, parties: u32) -> Barrier {
-        Barrier::new(&self.client, name, parties)
+        self.client.barrier(name, parties)
     }
 
     /// Returns the engine's key-value store.
     pub fn kv(&self) -> Kv {
-        Kv::new(&self.client)
+        self.client.kv()
     }
 
     /// Returns the message queue with this name. The name is validated on first use.
@@ -209,7 +192,7 @@ impl Althing {
     #[cfg(feature = "jobs")]
     #[compile_once]
     pub async fn list_jobs(&self) -> Result<Vec<(String, u64)>, Error> {
-        crate::jobs::list(self).await
+        althing_work::jobs::list(self).await
     }
 
     /// Like [`Self::list_jobs`], for one page of names. It does not wait for an unreachable engine.
@@ -219,13 +202,13 @@ impl Althing {
     #[cfg(feature = "jobs")]
     #[compile_once]
     pub async fn list_jobs_page(&self, page: &crate::Page) -> Result<Vec<(String, u64)>, Error> {
-        crate::jobs::list_page(self, page).await
+        althing_work::jobs::list_page(self, page).await
     }
 
     /// Returns the schedule with this name, which has the ticks of `cron`.
     #[cfg(feature = "schedules")]
     pub fn schedule(&self, name: &str, cron: crate::schedule::Cron) -> crate::schedule::Schedule {
-        crate::schedule::Schedule::new(self, name, cron)
+        crate::schedule::Schedule::new(self, &self.triggers, name, cron)
     }
 
     /// Lists the schedules that have been started, by name.
@@ -235,7 +218,7 @@ impl Althing {
     #[cfg(feature = "schedules")]
     #[compile_once]
     pub async fn list_schedules(&self) -> Result<Vec<crate::schedule::Status>, Error> {
-        crate::schedule::list(self).await
+        althing_work::schedule::list(self).await
     }
 
     /// Like [`Self::list_schedules`], for one page of names.
@@ -248,7 +231,7 @@ impl Althing {
         &self,
         page: &crate::Page,
     ) -> Result<Vec<crate::schedule::Status>, Error> {
-        crate::schedule::list_page(self, page).await
+        althing_work::schedule::list_page(self, page).await
     }
 
     /// Makes all processes skip the ticks of a schedule until it is resumed. A running tick goes
@@ -260,7 +243,7 @@ impl Althing {
     #[cfg(feature = "schedules")]
     #[compile_once]
     pub async fn pause_schedule(&self, name: &str) -> Result<(), Error> {
-        crate::schedule::pause(self, name).await
+        althing_work::schedule::pause(self, name).await
     }
 
     /// Ends the pause of a schedule, if it has one. The ticks up to now do not count as missed.
@@ -270,7 +253,7 @@ impl Althing {
     #[cfg(feature = "schedules")]
     #[compile_once]
     pub async fn resume_schedule(&self, name: &str) -> Result<(), Error> {
-        crate::schedule::resume(self, name).await
+        althing_work::schedule::resume(self, name).await
     }
 
     /// Asks for an extra tick now, also during a pause, and returns without waiting for it. It
@@ -281,7 +264,7 @@ impl Althing {
     #[cfg(feature = "schedules")]
     #[compile_once]
     pub async fn trigger_schedule(&self, name: &str) -> Result<(), Error> {
-        crate::schedule::trigger(self, name).await
+        althing_work::schedule::trigger(self, name).await
     }
 
     /// Forgets the last tick and the pause of a schedule. A process that still runs it starts anew.
@@ -291,7 +274,7 @@ impl Althing {
     #[cfg(feature = "schedules")]
     #[compile_once]
     pub async fn delete_schedule(&self, name: &str) -> Result<(), Error> {
-        crate::schedule::delete(self, name).await
+        althing_work::schedule::delete(self, name).await
     }
 
     /// Returns the shared file or folder with this name.
@@ -310,7 +293,7 @@ impl Althing {
         &self,
         page: &crate::Page,
     ) -> Result<Vec<crate::share::Status>, Error> {
-        crate::share::list(self, page).await
+        althing_share::share::list(self, page).await
     }
 
     /// Lists the locks, elections and other resources that have a holder or waiter, sorted by kind
@@ -343,7 +326,7 @@ impl Althing {
     /// The name is invalid, or the engine fails the request.
     #[compile_once]
     pub async fn list_members(&self, kind: Kind, name: &str) -> Result<Vec<Member>, Error> {
-        self.client.members(&Resource::new(kind, name)?).await
+        self.client.list_members(kind, name).await
     }
 
     /// Former name of [`Self::list_members`].
@@ -360,11 +343,22 @@ impl Althing {
     /// this connection still exists.
     #[compile_once]
     pub async fn close(self) {
-        self.client.sessions().close().await;
-        let stopped = self.client.engine().stopped();
-        let was_last = Arc::into_inner(self.client).is_some();
-        if was_last {
-            stopped.await;
-        }
+        self.client.close().await;
     }
+}
+
+impl Deref for Althing {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}
+
+async fn open_engine(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
+    #[cfg(feature = "embedded")]
+    if url.scheme() == "althing" {
+        return althing_embedded::open(url, althing_engines::etcd::open_embedded).await;
+    }
+    althing_engines::open(url).await
 }

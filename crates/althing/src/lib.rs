@@ -3,15 +3,6 @@
 #![doc = include_str!("../README.md")]
 
 mod althing;
-mod background;
-mod client;
-mod last_error;
-mod locks;
-mod machine;
-mod observe;
-#[cfg(any(feature = "gossip", feature = "share"))]
-mod route;
-mod shutdown;
 
 #[cfg(feature = "gossip")]
 pub mod gossip;
@@ -19,7 +10,6 @@ pub mod gossip;
 pub mod health;
 #[cfg(feature = "jobs")]
 pub mod jobs;
-pub mod kv;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub mod outbox;
 pub mod queue;
@@ -39,11 +29,11 @@ pub mod work;
 
 // Shared with the command-line tool; not part of the documented API.
 #[doc(hidden)]
+pub use althing_client::observe::next_refusal_for_room;
+#[doc(hidden)]
+pub use althing_client::term;
+#[doc(hidden)]
 pub use althing_engine_api::{backoff, clock};
-#[doc(hidden)]
-pub use observe::next_refusal_for_room;
-#[doc(hidden)]
-pub mod term;
 
 #[doc(inline)]
 pub use althing_engine_api::{EngineUrl, Error, ErrorKind, Host, PasswordSource, engine};
@@ -52,16 +42,16 @@ pub use althing_engine_api::{EngineUrl, Error, ErrorKind, Host, PasswordSource, 
 pub use althing_engines::etcd::cluster;
 
 pub use althing::Althing;
+pub use althing_client::{
+    Acquire, Arrive, Barrier, Client, Election, Group, Guard, Lock, Loss, Observer, RwLock,
+    Semaphore, Watch, kv,
+};
 #[expect(deprecated, reason = "the former name stays available")]
 pub use engine::Place;
 pub use engine::{Kind, Member, Page, Resource, Token};
 #[cfg(feature = "gossip")]
 pub use gossip::Gossip;
 pub use kv::{Kv, KvWatch};
-pub use locks::{
-    Acquire, Arrive, Barrier, Election, Group, Guard, Lock, Loss, Observer, RwLock, Semaphore,
-    Watch,
-};
 pub use queue::Queue;
 
 // Former paths. A re-export cannot be deprecated, and a type alias would break `use Change::Set`.

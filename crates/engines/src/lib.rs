@@ -3,8 +3,6 @@
 //! This crate is an implementation detail: programs depend on `althing`. [`open`] returns an engine
 //! for a URL. The public modules hold the connections and stores that transactions use.
 
-#[cfg(feature = "embedded")]
-mod embedded;
 #[cfg(feature = "etcd")]
 pub mod etcd;
 #[cfg(any(
@@ -65,7 +63,7 @@ pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     match url.scheme() {
         "mem" => url.finish().map(|()| memory::open(url)),
         #[cfg(feature = "embedded")]
-        "althing" => embedded::open(url).await,
+        "althing" => althing_embedded::open(url, etcd::open_embedded).await,
         #[cfg(feature = "etcd")]
         "etcd" | "etcds" => etcd::open(url).await,
         #[cfg(feature = "zookeeper")]

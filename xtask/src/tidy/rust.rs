@@ -8,6 +8,8 @@ const LINES_MAX: usize = 1000;
 const COLUMNS_MAX: usize = 100;
 /// The code that may ask for the operating system. Python's module replaces calls of the C library.
 const KNOWS_THE_SYSTEM: [&str; 4] = ["os/", "python/", "conformance/", "testbed/"];
+/// The crates whose logs have the targets of `althing`.
+const SUBJECTS: [&str; 5] = ["client", "share", "tasks", "transaction", "work"];
 
 pub(crate) fn check(file: &File) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -22,10 +24,20 @@ pub(crate) fn check(file: &File) -> Vec<Finding> {
     let is_portable = file.path.strip_prefix("crates/").is_some_and(|path| {
         path.contains("/src/") && !KNOWS_THE_SYSTEM.iter().any(|name| path.starts_with(name))
     });
+    let is_subject =
+        SUBJECTS.iter().any(|name| file.path.starts_with(&format!("crates/{name}/src")));
+
     for (number, line) in (1..).zip(file.text.lines()) {
         let is_particular = line.contains("\"/proc") || line.contains("target_os");
         if is_portable && is_particular && !is_test && !line.contains("(test,") {
             find(number, "this is particular to one system; move it to crates/os");
+        }
+        if is_subject
+            && line.contains("tracing::")
+            && line.contains("!(")
+            && !line.contains("target:")
+        {
+            find(number, "this changes the target of a log; use the macros of `logging`");
         }
         if line.chars().count() > COLUMNS_MAX {
             find(number, "too many columns; break the line");
@@ -72,4 +84,10 @@ fn a_long_file_a_missing_header_and_a_long_line_fail() {
 fn only_one_crate_of_the_product_reads_proc() {
     let found = |path| check(&super::file(path, "//!\nread(\"/proc/stat\");")).len();
     assert_eq!(["crates/cli/src/a.rs", "crates/os/src/a.rs"].map(found), [1, 0]);
+}
+
+#[test]
+fn a_subject_logs_under_the_name_of_the_facade() {
+    let found = |path| check(&super::file(path, "//!\ntracing::warn!(\"late\");")).len();
+    assert_eq!(["crates/work/src/a.rs", "crates/node/src/a.rs"].map(found), [1, 0]);
 }

@@ -4,13 +4,14 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use althing_client::route;
 use futures_util::future::join_all;
 use tokio::net::{TcpListener, lookup_host};
 use tokio::time::{sleep, timeout};
 
 use super::Keys;
 use super::link::{Link, Request};
-use crate::{Error, ErrorKind, route};
+use crate::{Error, ErrorKind};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 const LOOKUP_PAUSE: Duration = Duration::from_secs(1);

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::{Finding, Health, Problem, Report, within};
-use crate::client::is_accepted;
 use crate::engine::{Obstruction, Reach, Weakness};
 use crate::{Error, ErrorKind};
+use althing_client::is_accepted;
 
 /// Maintenance can lock a table for a moment.
 const SECOND_LOOK: Duration = Duration::from_millis(200);
@@ -62,7 +62,7 @@ async fn weaknesses(health: &Health, is_new: bool) -> Result<Vec<Weakness>, Erro
         althing = health.connect().await?;
     }
     // The check of the queues reports it if they cannot be opened.
-    let queues = within(health.scope.timeout / 2, althing.client.queues()).await;
+    let queues = within(health.scope.timeout / 2, althing.queues()).await;
     let of_queues = queues.iter().flat_map(|it| &it.guarantees().weaknesses);
     Ok(althing.guarantees().weaknesses.iter().chain(of_queues).cloned().collect())
 }

@@ -42,7 +42,7 @@ impl Health {
     #[compile_once]
     pub async fn groups(&self) -> Result<Vec<GroupName>, Error> {
         let althing = self.althing().await?;
-        let queues = match althing.client.queues().await {
+        let queues = match althing.queues().await {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             queues => queues?,
         };

@@ -7,3 +7,9 @@ pub mod hash;
 pub mod login;
 pub mod pem;
 pub mod runtime_probe;
+
+/// A node of a cluster that runs in this process. Dropping it stops the node.
+pub trait LocalNode: Send + Sync {
+    /// Returns a future that completes when the node has stopped, or has taken too long for that.
+    fn stopped(&self) -> futures_util::future::BoxFuture<'static, ()>;
+}

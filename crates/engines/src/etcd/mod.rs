@@ -34,6 +34,7 @@ use std::time::Duration;
 use althing_engine_api::EngineUrl;
 use althing_engine_api::engine::{Durability, Engine, Guarantees, Reach, Wakes, Weakness};
 use althing_engine_api::queue::MessageQueues;
+use althing_engine_api::support::LocalNode;
 use althing_engine_api::{Error, ErrorKind};
 use althing_etcd_api::etcdserverpb::cluster_client::ClusterClient;
 use althing_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -59,8 +60,7 @@ struct Etcd {
     names: MemberNameCache,
     guarantees: Guarantees,
     /// The node of the embedded engine. It stops when this engine is dropped.
-    #[cfg(feature = "embedded")]
-    embedded: Option<super::embedded::EmbeddedNode>,
+    embedded: Option<Box<dyn LocalNode>>,
 }
 
 althing_engine_api::debug_fields!(Etcd, guarantees);
@@ -75,7 +75,6 @@ impl Engine for Etcd {
         Box::pin(async { Ok(Arc::new(queues) as _) })
     }
 
-    #[cfg(feature = "embedded")]
     fn stopped(&self) -> BoxFuture<'static, ()> {
         self.embedded.as_ref().map_or_else(|| Box::pin(async {}) as _, |node| node.stopped())
     }
@@ -87,12 +86,15 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
 }
 
 /// Connects to a cluster through `node`, which runs in this process and listens at `url`.
-#[cfg(feature = "embedded")]
-pub(super) async fn open_embedded(
-    url: &mut EngineUrl,
-    node: super::embedded::EmbeddedNode,
-) -> Result<Arc<dyn Engine>, Error> {
-    Ok(Arc::new(Etcd { embedded: Some(node), ..connect(url).await? }))
+#[doc(hidden)]
+pub fn open_embedded(
+    mut url: EngineUrl,
+    node: Box<dyn LocalNode>,
+) -> BoxFuture<'static, Result<Arc<dyn Engine>, Error>> {
+    Box::pin(async move {
+        let engine = Etcd { embedded: Some(node), ..connect(&mut url).await? };
+        Ok(Arc::new(engine) as _)
+    })
 }
 
 async fn connect(url: &mut EngineUrl) -> Result<Etcd, Error> {
@@ -109,15 +111,7 @@ async fn connect(url: &mut EngineUrl) -> Result<Etcd, Error> {
     store.is_proxied = is_proxied;
     let leases = Arc::new(Leases::new(&client));
     let names = MemberNameCache::default();
-    Ok(Etcd {
-        prefix,
-        store: Arc::new(store),
-        leases,
-        names,
-        guarantees,
-        #[cfg(feature = "embedded")]
-        embedded: None,
-    })
+    Ok(Etcd { prefix, store: Arc::new(store), leases, names, guarantees, embedded: None })
 }
 
 /// Derives the guarantees from the cluster's version, alarms and number of voters. Also returns

@@ -1,0 +1,37 @@
+//! Typed tasks: any process sends a value, and a [worker](crate::work) passes it to its handler.
+//!
+//! ```
+//! use althing::tasks::Task;
+//! use althing::work::{Attempt, Failure, Worker};
+//!
+//! #[derive(serde::Serialize, serde::Deserialize)]
+//! struct SendReceipt {
+//!     order: u64,
+//! }
+//!
+//! impl Task for SendReceipt {
+//!     const NAME: &str = "shop.send_receipt";
+//! }
+//!
+//! async fn send_receipt(task: SendReceipt, shop: String, _: Attempt) -> Result<(), Failure> {
+//!     println!("{shop} thanks you for order {}", task.order);
+//!     Ok(())
+//! }
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), althing::Error> {
+//! let tasks = althing::Althing::in_memory().tasks("mail");
+//! tasks.send(&SendReceipt { order: 17 }).await?;
+//!
+//! let handlers = tasks.handlers("The shop".to_owned()).handle(send_receipt);
+//! handlers.until_idle(std::time::Duration::ZERO).run(Worker::new(50)).await?;
+//! assert_eq!(tasks.queue().counts().await?.done, 1);
+//! # Ok(())
+//! # }
+//! ```
+
+pub use althing_tasks::tasks::{Handlers, Sending, Task, Tasks, describe};
+
+// Only Python needs this.
+#[doc(hidden)]
+pub use althing_tasks::tasks::Registry;

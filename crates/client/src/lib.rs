@@ -1,0 +1,27 @@
+//! The connection to an engine, with its locks and keys. All other subjects work on a [`Client`].
+//!
+//! Every grant has a fencing token. The crate knows the engines only by their traits.
+//!
+//! This crate is not for direct use, and its items can change in any release. Programs depend on
+//! `althing`, which re-exports it.
+
+mod background;
+mod client;
+pub mod kv;
+mod last_error;
+mod locks;
+pub mod logging;
+pub mod observe;
+#[cfg(feature = "route")]
+pub mod route;
+mod shutdown;
+pub mod term;
+mod weaknesses;
+
+pub use client::Client;
+pub use kv::{Kv, KvWatch};
+pub use locks::{
+    Acquire, Arrive, Barrier, Election, Group, Guard, Lock, Loss, Observer, RwLock, Semaphore,
+    Watch,
+};
+pub use weaknesses::is_accepted;

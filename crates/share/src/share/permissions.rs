@@ -1,0 +1,147 @@
+//! Gives a copy no access that its source, the umask or its receiver has closed. Its calls block.
+
+use std::fs::Metadata;
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::path::Path;
+
+use althing_engine_api::Error;
+use althing_swarm::{Entry, Kind};
+
+use super::acl::Acls;
+use super::content::Content;
+use super::disk::{is_planted, set_mode};
+use super::files::{Root, failed, inner_path};
+use super::receipt::Receipt;
+
+const GROUP_AND_OTHERS: u32 = 0o077;
+const SET_GROUP: u32 = 0o2000;
+const STICKY: u32 = 0o1000;
+
+/// Closes in the `staged` copy what the receiver has closed in the one at `target`.
+pub(super) fn inherit(
+    staged: &Root,
+    target: &Root,
+    content: &Content,
+    receipt: Option<&Receipt>,
+) -> Result<(), Error> {
+    let has_former = target.0.exists();
+    for (entry, source_mode) in content.files_and_folders() {
+        let mut allowed = source_mode;
+        let path = staged.path(entry);
+        let former_path = target.path(entry);
+        let unkept = |error| failed("keep the permissions of", &former_path, error);
+        match former_path.symlink_metadata().ok().filter(|former| !former.is_symlink()) {
+            Some(former) => {
+                // A file that becomes a program may be run by those who could read it.
+                let runnable =
+                    if former.mode() & 0o100 == 0 { (former.mode() & 0o044) >> 2 } else { 0 };
+                allowed &=
+                    !(former_mode(receipt, entry) & !(former.mode() | runnable) & GROUP_AND_OTHERS);
+                if !is_planted(&target.0) && !is_planted(&former_path) {
+                    // While the source keeps its mode, the receiver's choice of one stands.
+                    let is_kept = received_mode(receipt, entry) == Some(source_mode)
+                        && former.is_dir() == (entry.kind == Kind::Folder);
+                    let kept_mode = is_kept.then(|| former.mode() | needed_bits(entry));
+                    let taken = take_from_former(&path, &former_path, &former, kept_mode);
+                    allowed = kept_mode.unwrap_or(allowed) & taken.map_err(unkept)?;
+                }
+            }
+            None if has_former && path != staged.0 => {
+                allowed &= take_from_folder(&path).map_err(unkept)?;
+            }
+            None => {}
+        }
+        restrict(&path, entry, allowed)?;
+    }
+    Ok(())
+}
+
+/// Closes in a copy what the source has closed since the receipt.
+pub(super) fn narrow(
+    copy: &Root,
+    content: &Content,
+    receipt: Option<&Receipt>,
+) -> Result<(), Error> {
+    content.files_and_folders().try_for_each(|(entry, mode)| {
+        restrict(&copy.path(entry), entry, mode | !former_mode(receipt, entry))
+    })
+}
+
+/// Returns whether the copy gives other users any access that the source does not.
+pub(super) fn is_wider(copy: &Root, content: &Content) -> bool {
+    content.files_and_folders().any(|(entry, mode)| {
+        copy.path(entry).metadata().is_ok_and(|found| found.mode() & !mode & GROUP_AND_OTHERS != 0)
+    })
+}
+
+fn former_mode(receipt: Option<&Receipt>, entry: &Entry) -> u32 {
+    received_mode(receipt, entry).unwrap_or(0o777)
+}
+
+fn received_mode(receipt: Option<&Receipt>, entry: &Entry) -> Option<u32> {
+    receipt.and_then(|receipt| receipt.modes.get(inner_path(entry)).copied())
+}
+
+/// Gives `path` the owner, group and ACLs of what it replaces. Returns the bits that it may have.
+fn take_from_former(
+    path: &Path,
+    former_path: &Path,
+    former: &Metadata,
+    kept_mode: Option<u32>,
+) -> io::Result<u32> {
+    let created = path.metadata()?;
+    Acls::of(former_path)?.apply(path)?;
+    // Only root can keep another user.
+    if created.uid() != former.uid() {
+        let _ = chown(path, Some(former.uid()), None);
+    }
+    take_group(path, former, kept_mode.unwrap_or_else(|| created.mode()))
+}
+
+/// Gives a new `path` what its folder passes on. Returns the bits that it may have.
+fn take_from_folder(path: &Path) -> io::Result<u32> {
+    let folder_path = path.parent().expect("it is within the copy");
+    let folder = folder_path.metadata()?;
+    let created = path.metadata()?;
+    Acls::of_child(folder_path)?.apply(path)?;
+    let mode = created.mode() & path.metadata()?.mode();
+    if folder.mode() & SET_GROUP == 0 { Ok(mode) } else { take_group(path, &folder, mode) }
+}
+
+/// Gives `path` this `mode`, with the group of `model`. Returns the bits that it may have.
+fn take_group(path: &Path, model: &Metadata, mode: u32) -> io::Result<u32> {
+    let found = path.metadata()?;
+    let has_group = found.gid() == model.gid() || chown(path, None, Some(model.gid())).is_ok();
+    let special = match found.is_dir() && model.is_dir() {
+        true if has_group => model.mode() & (STICKY | SET_GROUP),
+        true => model.mode() & STICKY,
+        false => 0,
+    };
+    let mode = (mode & 0o777) | special;
+    if found.mode() & 0o7777 != mode {
+        // `restrict` fails if this leaves it open.
+        let _ = set_mode(path, mode);
+    }
+    // With another group, members and others change places. Both get only what both had.
+    let common = mode & (mode >> 3) & model.mode() & (model.mode() >> 3) & 0o007;
+    Ok(if has_group { mode } else { (mode & 0o700) | (common << 3) | common })
+}
+
+/// The owner can always read a file, to serve it, and change a folder, to replace it.
+fn needed_bits(entry: &Entry) -> u32 {
+    if entry.kind == Kind::Folder { 0o700 } else { 0o400 }
+}
+
+fn restrict(path: &Path, entry: &Entry, allowed: u32) -> Result<(), Error> {
+    let mode = path.metadata().map_err(|error| failed("read", path, error))?.mode();
+    let surplus = mode & 0o777 & !(allowed | needed_bits(entry));
+    if surplus == 0 {
+        return Ok(());
+    }
+    match set_mode(path, mode & !surplus) {
+        Err(error) if surplus & 0o044 != 0 => Err(failed("restrict the mode of", path, error)),
+        // Some disks, such as those with FAT, have one mode for all files.
+        _ => Ok(()),
+    }
+}

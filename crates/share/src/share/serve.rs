@@ -1,0 +1,150 @@
+//! Answers the peers that pull from this one.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use althing_client::logging;
+use althing_engine_api::Error;
+use althing_spawn::{JoinSetExt as _, blocking};
+use althing_swarm::{Message, OFFER_WAIT, PieceSet};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::frame::Frame;
+use super::link::{Link, unexpected};
+use super::swarm::Swarm;
+
+/// Maximum number of connections. Further ones wait.
+const CONNECTIONS_MAX: usize = 256;
+/// Maximum number of pieces in memory.
+const BUFFERS_MAX: usize = 16;
+
+/// Why a connection ends.
+pub(super) enum Fault {
+    OfPeer(io::Error),
+    /// It ends this peer.
+    OfFiles(Error),
+}
+
+/// Returns when a file of this peer is damaged.
+pub(super) async fn accept(swarm: &Arc<Swarm>, mut links: mpsc::Receiver<Link>) -> Error {
+    let mut connections = JoinSet::new();
+    let buffers = Arc::new(Semaphore::new(BUFFERS_MAX));
+    loop {
+        tokio::select! {
+            Some(link) = links.recv(), if connections.len() < CONNECTIONS_MAX => {
+                connections.spawn_boxed(answer(swarm.clone(), link, buffers.clone()));
+            }
+            Some(ended) = connections.join_next() => match ended {
+                Ok(Fault::OfFiles(error)) => return error,
+                Ok(Fault::OfPeer(error)) => logging::debug!(%error, "a receiver has left"),
+                Err(error) => logging::error!(%error, "a connection has failed"),
+            },
+        }
+    }
+}
+
+async fn answer(swarm: Arc<Swarm>, mut link: Link, buffers: Arc<Semaphore>) -> Fault {
+    swarm.receivers.fetch_add(1, Ordering::Relaxed);
+    let mut last_sent = None;
+    let fault = loop {
+        if let Err(fault) = answer_once(&swarm, &mut link, &buffers, &mut last_sent).await {
+            break fault;
+        }
+    };
+    swarm.receivers.fetch_sub(1, Ordering::Relaxed);
+    fault
+}
+
+async fn answer_once(
+    swarm: &Arc<Swarm>,
+    link: &mut Link,
+    buffers: &Semaphore,
+    last_sent: &mut Option<u32>,
+) -> Result<(), Fault> {
+    match (link.receive_frame().await?, last_sent.take()) {
+        (Frame::Transfer(Message::AskManifest), _) => {
+            link.send_data(&swarm.content.encoded).await?;
+            // Not every receiver asks, and the source must warn all the same.
+            has_changed(swarm).await;
+            Ok(())
+        }
+        (Frame::AskChanged, _) => {
+            Ok(link.send_frame(&Frame::Changed(has_changed(swarm).await)).await?)
+        }
+        (Frame::Transfer(Message::Want(known)), _) => {
+            let Ok(piece) = timeout(OFFER_WAIT, choose(swarm, &known)).await else {
+                return Ok(link.send(&Message::Nothing).await?);
+            };
+            let is_sent = offer(swarm, link, buffers, piece).await;
+            match is_sent {
+                Ok(true) => *last_sent = Some(piece),
+                _ => swarm.state.lock().pieces.withdraw(piece),
+            }
+            is_sent.map(drop)
+        }
+        // The receiver checks every piece, so this peer need not until then.
+        (Frame::Transfer(Message::Damaged), Some(piece)) => {
+            if swarm.content.has_piece(piece, &read(swarm, piece).await?) {
+                return Err(unexpected().into());
+            }
+            Err(swarm.with_root(|root| root.changed(&swarm.content.manifest.layout, piece)).into())
+        }
+        _ => Err(unexpected().into()),
+    }
+}
+
+async fn has_changed(swarm: &Swarm) -> bool {
+    let Some(original) = &swarm.original else { return false };
+    original.has_changed().await
+}
+
+async fn choose(swarm: &Swarm, known: &PieceSet) -> u32 {
+    loop {
+        let stored = swarm.stored.notified();
+        let offer = swarm.state.lock().pieces.offer(known);
+        match offer {
+            Some(piece) => return piece,
+            None => stored.await,
+        }
+    }
+}
+
+/// Returns whether the receiver has taken the piece.
+async fn offer(
+    swarm: &Arc<Swarm>,
+    link: &mut Link,
+    buffers: &Semaphore,
+    piece: u32,
+) -> Result<bool, Fault> {
+    link.send(&Message::Offer(piece)).await?;
+    match link.receive().await? {
+        Message::Accept => {}
+        Message::Decline => return Ok(false),
+        _ => return Err(unexpected().into()),
+    }
+    let _buffer = buffers.acquire().await;
+    let data = read(swarm, piece).await?;
+    link.send_data(&data).await?;
+    swarm.report.progress.lock().sent += data.len() as u64;
+    Ok(true)
+}
+
+async fn read(swarm: &Arc<Swarm>, piece: u32) -> Result<Vec<u8>, Error> {
+    let swarm = swarm.clone();
+    blocking(move || swarm.with_root(|root| root.read(&swarm.content.manifest.layout, piece))).await
+}
+
+impl From<io::Error> for Fault {
+    fn from(error: io::Error) -> Self {
+        Self::OfPeer(error)
+    }
+}
+
+impl From<Error> for Fault {
+    fn from(error: Error) -> Self {
+        Self::OfFiles(error)
+    }
+}

@@ -1,0 +1,239 @@
+//! What the engine holds for a share: its record, its former digests, and a group for each content.
+
+use std::fmt::Write as _;
+use std::time::{Duration, SystemTime};
+
+use althing_client::kv::{Entry, Write};
+use althing_client::{Client, Group};
+use althing_engine_api::engine::Page;
+use althing_engine_api::{Error, ErrorKind};
+use althing_swarm::Digest;
+
+use super::Share;
+use super::network::{Admission, Network, Presence};
+
+/// The start of the name of each share's key and groups.
+const PREFIX: &str = "althing/shares/";
+/// The start of the key with a share's former digests, by which a receiver knows an old copy.
+const FORMER_PREFIX: &str = "althing/shared/";
+const FORMER_MAX: usize = 32;
+/// It covers the key, the members' payloads, the manifest and the messages.
+const VERSION: &str = "1";
+
+/// What the engine knows of a share, without its secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    /// The name of the share.
+    pub name: String,
+    /// The digest of its content in hex, and when that was published. `None` if its source is
+    /// another version of Althing.
+    pub content: Option<(String, SystemTime)>,
+    /// The role and the `HOST:PORT` of each live peer.
+    pub peers: Vec<(Role, String)>,
+}
+
+/// Lists one page of the shares with their peers.
+pub async fn list(client: &Client, page: &Page) -> Result<Vec<Status>, Error> {
+    let kv = client.kv();
+    let mut shares = Vec::new();
+    for (name, _) in kv.list_names(PREFIX, page).await? {
+        let share = Share::new(client, &name);
+        let Some(entry) = kv.get(&share.key()?).await? else { continue };
+        let mut status = Status { name, content: None, peers: Vec::new() };
+        if let Some(record) = Record::parse(&entry.value) {
+            let time = SystemTime::UNIX_EPOCH + Duration::from_millis(record.time);
+            status.content = Some((hex(&record.digest), time));
+            let contacts = share.contacts(&record).await?;
+            status.peers = contacts.into_iter().map(|it| (it.role, it.address)).collect();
+        }
+        shares.push(status);
+    }
+    Ok(shares)
+}
+
+/// The content that a name stands for. Its key has `VERSION DIGEST SECRET TIME`.
+#[derive(Clone, Copy)]
+pub(super) struct Record {
+    pub(super) digest: Digest,
+    pub(super) secret: [u8; 32],
+    /// Unix time in milliseconds, or more if the record before it says so.
+    pub(super) time: u64,
+}
+
+/// How to reach a peer. Its payload has `ROLE ADDRESS FINGERPRINT`.
+#[derive(Clone, Debug)]
+pub(super) struct Contact {
+    pub(super) role: Role,
+    pub(super) address: String,
+    pub(super) fingerprint: Digest,
+}
+
+/// What a peer of a share has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// The original.
+    Source,
+    /// Some of the pieces.
+    Fetching,
+    /// A whole copy.
+    Complete,
+}
+
+const ROLES: [(Role, &str); 3] =
+    [(Role::Source, "source"), (Role::Fetching, "fetching"), (Role::Complete, "complete")];
+
+impl Share {
+    pub(super) async fn record(&self) -> Result<Option<Record>, Error> {
+        let Some(entry) = self.client.kv().get(&self.key()?).await? else { return Ok(None) };
+        Record::parse(&entry.value).map(Some).ok_or_else(|| {
+            let message = format!("the share `{}` is of another version of Althing", self.name);
+            Error::new(ErrorKind::Unsupported, message).with_hint("use the version of its source")
+        })
+    }
+
+    /// Makes the name stand for `digest`. The same content keeps its secret, and so its peers.
+    pub(super) async fn publish(&self, digest: Digest) -> Result<Record, Error> {
+        let kv = self.client.kv();
+        let key = self.key()?;
+        loop {
+            let found = kv.get(&key).await?;
+            let former = found.as_ref().and_then(|it| Record::parse(&it.value));
+            if let Some(record) = former.filter(|it| it.digest == digest) {
+                return Ok(record);
+            }
+            if let Some(former) = former {
+                let digests = [former.digest].into_iter().chain(self.former_versions().await?);
+                let words = Vec::from_iter(digests.take(FORMER_MAX).map(|digest| hex(&digest)));
+                kv.write(Write::put(self.former_key(), words.join(" "))).await?;
+            }
+            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+            let time = former.map_or(now, |it| now.max(it.time.saturating_add(1)));
+            let record = Record { digest, secret: rand::random(), time };
+            if self.write(&record, found).await? {
+                return Ok(record);
+            }
+        }
+    }
+
+    /// Returns the digests that the name has stood for, the latest first.
+    pub(super) async fn former_versions(&self) -> Result<Vec<Digest>, Error> {
+        let value = self.client.kv().get(&self.former_key()).await?.map(|entry| entry.value);
+        Ok(String::from_utf8_lossy(&value.unwrap_or_default())
+            .split(' ')
+            .filter_map(from_hex)
+            .collect())
+    }
+
+    pub(super) fn former_key(&self) -> String {
+        format!("{FORMER_PREFIX}{}", self.name)
+    }
+
+    /// Returns `NAME` for `NAME/DIGEST`.
+    pub(super) fn unversioned_name(&self) -> &str {
+        let versioned = self.name.rsplit_once('/').filter(|(_, digest)| from_hex(digest).is_some());
+        versioned.map_or(&self.name, |(name, _)| name)
+    }
+
+    /// Writes a source's record again if the engine has lost it. Returns `false` if the name has a
+    /// newer one.
+    pub(super) async fn restore(&self, record: &Record) -> Result<bool, Error> {
+        let found = self.client.kv().get(&self.key()?).await?;
+        match found.as_ref().map(|it| Record::parse(&it.value)) {
+            Some(Some(current)) if current.secret == record.secret => Ok(true),
+            Some(current) if current.is_none_or(|it| it.time >= record.time) => Ok(false),
+            _ => self.write(record, found).await.map(|_| true),
+        }
+    }
+
+    /// Returns `false` if the key is no longer as it was `found`.
+    async fn write(&self, record: &Record, found: Option<Entry>) -> Result<bool, Error> {
+        let Record { digest, secret, time } = record;
+        let write =
+            Write::put(self.key()?, format!("{VERSION} {} {} {time}", hex(digest), hex(secret)));
+        let write = match found {
+            Some(entry) => write.if_revision(entry.revision),
+            None => write.if_absent(),
+        };
+        Ok(self.client.kv().write(write).await?.is_some())
+    }
+
+    pub(super) async fn contacts(&self, record: &Record) -> Result<Vec<Contact>, Error> {
+        let members = self.group(record).members().await?;
+        Ok(members.iter().filter_map(|it| Contact::parse(&it.payload)).collect())
+    }
+
+    pub(super) fn key(&self) -> Result<String, Error> {
+        althing_engine_api::engine::check_name("share", &self.name)?;
+        Ok(format!("{PREFIX}{}", self.name))
+    }
+
+    /// Peers with another secret are of no use, even if they have the same content.
+    pub(super) fn group(&self, record: &Record) -> Group {
+        let swarm = hex(&super::files::digest(&record.secret)[..6]);
+        self.client.group(&format!("{PREFIX}{}/{swarm}", self.name))
+    }
+}
+
+impl Record {
+    /// Returns the presence of a peer of this content that serves nobody.
+    pub(super) fn presence<'a>(&self, share: &'a Share, network: &'a Network) -> Presence<'a> {
+        let group = share.group(self);
+        let admission = Admission::SameSecret;
+        Presence { network, share, group, secret: self.secret, admission, incoming: None }
+    }
+
+    fn parse(value: &[u8]) -> Option<Self> {
+        let [VERSION, digest, secret, time] = words(value)? else { return None };
+        Some(Self {
+            digest: from_hex(digest)?,
+            secret: from_hex(secret)?,
+            time: time.parse().ok()?,
+        })
+    }
+}
+
+impl Contact {
+    pub(super) fn id(&self) -> u64 {
+        peer_id(&self.fingerprint)
+    }
+
+    pub(super) fn payload(&self) -> String {
+        let (_, role) = ROLES.iter().find(|it| it.0 == self.role).expect("each role has a name");
+        format!("{role} {} {}", self.address, hex(&self.fingerprint))
+    }
+
+    pub(super) fn parse(payload: &[u8]) -> Option<Self> {
+        let [role, address, fingerprint] = words(payload)?;
+        let (role, _) = *ROLES.iter().find(|it| it.1 == role)?;
+        let address = Some(address).filter(|it| it.bytes().all(|byte| byte.is_ascii_graphic()))?;
+        Some(Self { role, address: address.to_owned(), fingerprint: from_hex(fingerprint)? })
+    }
+}
+
+pub(super) fn peer_id(fingerprint: &Digest) -> u64 {
+    u64::from_le_bytes(fingerprint.as_chunks().0[0])
+}
+
+pub(super) fn words<const N: usize>(bytes: &[u8]) -> Option<[&str; N]> {
+    Vec::from_iter(str::from_utf8(bytes).ok()?.split(' ')).try_into().ok()
+}
+
+pub(super) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::new(), |mut text, byte| {
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
+}
+
+pub(super) fn parse_digest(text: &str) -> Result<Digest, Error> {
+    from_hex(text).filter(|digest| hex(digest).eq_ignore_ascii_case(text)).ok_or_else(|| {
+        Error::new(ErrorKind::Input, format!("{text:?} is no digest"))
+            .with_hint("write the 64 hexadecimal digits that `althing share -o json` prints")
+    })
+}
+
+pub(super) fn from_hex(text: &str) -> Option<[u8; 32]> {
+    let byte = |pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
+    text.as_bytes().chunks(2).map(byte).collect::<Option<Vec<_>>>()?.try_into().ok()
+}

@@ -1,0 +1,61 @@
+//! Where a call goes: to a URL, or to a task.
+
+use althing_engine_api::{Error, ErrorKind};
+use althing_work::queue::GroupName;
+use reqwest::Url;
+
+const TASK_SCHEME: &str = "task:";
+
+/// Returns an address without its login and its query, which can be secret.
+pub fn without_secrets(address: &str) -> String {
+    let Some((scheme, rest)) = address.split_once(':') else { return String::new() };
+    let slashes = if rest.starts_with("//") { "//" } else { "" };
+    let rest = &rest[slashes.len()..];
+    let (rest, query) = rest.split_once(['?', '#']).map_or((rest, ""), |it| (it.0, "?…"));
+    format!("{scheme}:{slashes}{}{query}", rest.rsplit('@').next().unwrap_or_default())
+}
+
+pub(super) enum Address {
+    Http(Url),
+    Task { queue: String, name: String },
+}
+
+impl Address {
+    /// The error does not quote the text, because a URL can contain a password.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        if let Some(task) = text.strip_prefix(TASK_SCHEME) {
+            let parts = task.split_once('/').filter(|it| !it.1.is_empty());
+            let (queue, name) = parts.ok_or("a task needs a queue and a name")?;
+            GroupName::new(queue, GroupName::DEFAULT).map_err(|it| it.message().to_owned())?;
+            return Ok(Self::Task { queue: queue.to_owned(), name: name.to_owned() });
+        }
+        match Url::parse(text) {
+            Ok(url) if matches!(url.scheme(), "http" | "https") => Ok(Self::Http(url)),
+            Ok(_) => Err("unsupported scheme".to_owned()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    pub(super) fn check(text: &str, field: std::fmt::Arguments<'_>) -> Result<(), Error> {
+        Self::parse(text).map(drop).map_err(|cause| {
+            Error::new(ErrorKind::Input, format!("{field} is not a service URL: {cause}"))
+                .with_hint("write http://HOST/PATH, https://HOST/PATH or task:QUEUE/NAME")
+        })
+    }
+
+    /// Names the service for a log. Even the path of a URL can be secret.
+    pub(super) fn service(&self) -> String {
+        match self {
+            Self::Http(url) => url.origin().ascii_serialization(),
+            Self::Task { queue, name } => of_task(queue, name),
+        }
+    }
+}
+
+pub(super) fn of_task(queue: &str, name: &str) -> String {
+    format!("{TASK_SCHEME}{queue}/{name}")
+}
+
+pub(super) fn is_task(address: &str) -> bool {
+    address.starts_with(TASK_SCHEME)
+}

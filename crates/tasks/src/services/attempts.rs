@@ -1,0 +1,192 @@
+//! The rules for the attempts at a call, which URLs and tasks share.
+
+use std::time::Duration;
+
+use althing_work::queue::rules::delay_after;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::address::is_task;
+use super::machines::Call;
+use super::record::{Record, unix_time};
+use super::{FailingCall, Operation, body};
+use crate::tasks::step::{Answer, RESULT_BYTES_MAX};
+
+/// A call is reported as failing after this many failures, or once it costs this much time.
+const REPORT_AFTER: (u32, Duration) = (4, Duration::from_secs(1));
+const REPORTED_MAX: usize = 64;
+const REASON_BYTES_MAX: usize = 1000;
+/// Maximum size of all results of a saga. One that no step needs is kept only in the first part.
+const RESULTS_BYTES_MAX: usize = 4 * RESULT_BYTES_MAX;
+
+/// The state of a call that has failed, or that waits for a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Attempts {
+    pub(super) call: Call,
+    failures: u32,
+    /// The number of its latest message, if it is a task.
+    pub(super) serial: u32,
+    /// Whether it waits for a task's reply, and not for its next attempt.
+    pub(super) is_sent: bool,
+    /// The end of that wait, in Unix milliseconds.
+    until: u64,
+}
+
+/// What has become of an attempt.
+#[derive(Clone, Debug)]
+pub(super) enum Event {
+    Answered(Answer),
+    /// The task is in its queue.
+    Sent,
+    /// The time limit has passed.
+    Overdue {
+        is_queued: bool,
+    },
+}
+
+impl Attempts {
+    pub(super) const fn until(&self) -> Duration {
+        Duration::from_millis(self.until)
+    }
+
+    /// Ends its wait.
+    pub(super) const fn hasten(&mut self) {
+        self.is_sent = false;
+        self.until = 0;
+    }
+
+    fn waiting(self, time: Duration) -> Self {
+        Self { until: (unix_time() + time).as_millis() as u64, ..self }
+    }
+}
+
+impl Record {
+    pub(super) fn attempts_at(&self, call: Call) -> Attempts {
+        let first = Attempts { call, failures: 0, serial: 0, is_sent: false, until: 0 };
+        self.attempts.iter().copied().find(|it| it.call == call).unwrap_or(first)
+    }
+
+    /// Applies the event of an attempt that has started in the state `seen`. Returns whether that
+    /// changes anything: an answer counts from any attempt, and a failure only from the latest.
+    pub(super) fn apply(&mut self, seen: Attempts, event: Event) -> bool {
+        let call @ (operation, number) = seen.call;
+        if !self.due().contains(&call) {
+            return false;
+        }
+        let timeout = self.branches()[number].timeout(operation);
+        let is_latest = self.attempts_at(call) == seen;
+        let is_slow = matches!(event, Event::Overdue { .. });
+        let is_queued = matches!(event, Event::Overdue { is_queued: true });
+        if !matches!(event, Event::Answered(Answer::Refused(_))) {
+            self.note_unanswered(call);
+        }
+        let answer = match event {
+            Event::Answered(Answer::Refused(reason)) if self.awaits_straggler(call) => {
+                Err(format!("it is refused, but an earlier attempt may still arrive: {reason}"))
+            }
+            Event::Answered(Answer::Done(result)) => self.keep_result(call, result).map(|()| None),
+            Event::Answered(Answer::Refused(reason)) if self.is_refusable(call) => {
+                Ok(Some(shortened(&reason)))
+            }
+            Event::Answered(Answer::Refused(error) | Answer::Failed(error)) => Err(error),
+            Event::Overdue { .. } if is_queued => {
+                Err(format!("no worker has finished the task within {timeout:?}"))
+            }
+            Event::Overdue { .. } => Err(format!("no answer within {timeout:?}")),
+            Event::Sent if is_latest => {
+                self.set_attempts(Attempts { is_sent: true, ..seen.waiting(timeout) });
+                return true;
+            }
+            Event::Sent => return false,
+        };
+        match answer {
+            Ok(refusal) => {
+                self.attempts.retain(|it| it.call != call);
+                self.answer(call, refusal);
+            }
+            Err(error) if is_latest => {
+                // With the same number, the queue drops a second message while the first waits.
+                let serial = seen.serial.wrapping_add((!is_queued).into());
+                self.fail(Attempts { serial, ..seen }, shortened(&error), is_slow);
+            }
+            Err(_) => return false,
+        }
+        true
+    }
+
+    /// Stores the result of a step. Fails if it is unusable, and a step needs it.
+    pub(super) fn keep_result(
+        &mut self,
+        (operation, number): Call,
+        result: Option<Box<RawValue>>,
+    ) -> Result<(), String> {
+        if operation != Operation::Do {
+            return Ok(());
+        }
+        let user = self.steps.iter().position(|it| it.inputs.values().any(|it| *it == number));
+        let limit = if user.is_some() { RESULTS_BYTES_MAX } else { RESULT_BYTES_MAX };
+        let used: usize = self.results.values().map(|it| it.get().len()).sum();
+        let room = limit.saturating_sub(used).min(RESULT_BYTES_MAX);
+        let result = result.and_then(|it| body::normalize(it.get()).ok());
+        match (result.filter(|it| it.get() != "null" && it.get().len() <= room), user) {
+            (Some(result), _) => _ = self.results.insert(number, result),
+            (None, Some(user)) => {
+                return Err(format!(
+                    "step {user} needs the result, which is missing, no JSON or over {room} bytes"
+                ));
+            }
+            (None, None) => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_failures(&self) -> bool {
+        self.attempts.iter().any(|it| it.failures > 0)
+    }
+
+    /// Prepares a call for a new address. A task at the old one is withdrawn by the next turn.
+    pub(super) fn abandon_attempt(&mut self, call: Call) {
+        let attempts = self.attempts_at(call);
+        let task = self.address(call).filter(|it| is_task(it)).map(str::to_owned);
+        self.abandoned.extend(task.map(|task| (task, attempts)));
+        self.set_attempts(Attempts { serial: attempts.serial.wrapping_add(1), ..attempts });
+    }
+
+    /// Removes the attempts that no longer count, and returns each with its address.
+    pub(super) fn take_abandoned(&mut self, due: &[Call]) -> Vec<(String, Attempts)> {
+        let mut all = std::mem::take(&mut self.abandoned);
+        for it in Vec::from_iter(self.attempts.extract_if(.., |it| !due.contains(&it.call))) {
+            all.extend(self.address(it.call).map(|address| (address.to_owned(), it)));
+        }
+        all
+    }
+
+    fn set_attempts(&mut self, attempts: Attempts) {
+        self.attempts.retain(|it| it.call != attempts.call);
+        self.attempts.push(attempts);
+    }
+
+    fn fail(&mut self, attempts: Attempts, error: String, is_slow: bool) {
+        let call @ (operation, branch) = attempts.call;
+        let failures = attempts.failures.saturating_add(1);
+        let rules = &self.branches()[branch];
+        let pause = delay_after(rules.backoff(), failures);
+        let is_last = operation == Operation::Do && rules.attempts.is_some_and(|it| failures >= it);
+        self.set_attempts(Attempts { failures, is_sent: false, ..attempts.waiting(pause) });
+        if is_last {
+            let reason = format!("step {branch} has failed in attempt {failures}: {error}");
+            return self.roll_back(reason);
+        }
+        let is_lasting = is_slow || failures >= REPORT_AFTER.0 || pause >= REPORT_AFTER.1;
+        if let Some(reported) = self.trouble.iter_mut().find(|it| it.call() == call) {
+            reported.error = error;
+        } else if is_lasting && self.trouble.len() < REPORTED_MAX {
+            self.trouble.push(FailingCall { operation, branch, error });
+        }
+    }
+}
+
+pub(super) fn shortened(reason: &str) -> String {
+    let reason = reason.trim();
+    reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned()
+}

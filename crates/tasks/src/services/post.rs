@@ -1,0 +1,66 @@
+//! Sends the messages of many transactions together.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_client::{Client, logging};
+use althing_engine_api::Error;
+use althing_engine_api::sync::Mutex;
+use althing_work::queue::{Message, Queue, check_message};
+use tokio::time::timeout;
+
+use super::batcher::Batcher;
+use crate::tasks::step::TURNS_QUEUE;
+
+/// The longest time that a caller waits for a message which the sweep can send as well.
+const WAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of queues from which idle ones are forgotten.
+const QUEUES_MAX: usize = 256;
+
+pub(super) struct Post {
+    pub(super) client: Client,
+    /// One for each queue, so that a blocked queue holds up no other.
+    batchers: Mutex<BTreeMap<String, Arc<Batcher<Message, ()>>>>,
+}
+
+impl Post {
+    pub(super) fn new(client: &Client) -> Self {
+        Self { client: client.clone(), batchers: Mutex::default() }
+    }
+
+    pub(super) async fn send(&self, queue: &str, message: Message) -> Result<(), Error> {
+        // An invalid message must not fail its batch.
+        check_message(self.client.queues().await?.guarantees(), &message)?;
+        let bytes = message.size();
+        self.batcher(queue).call(message, bytes).await
+    }
+
+    /// Sends the message of a turn, unless the queue has it.
+    pub(super) async fn send_turn(&self, id: &str, turn: &str) -> Result<(), Error> {
+        self.send(TURNS_QUEUE, Message::new(id).id(turn)).await
+    }
+
+    /// Like [`Self::send_turn`]. The record is stored, so a failure only delays it until the sweep.
+    pub(super) async fn wake(&self, id: &str, turn: Option<&str>) {
+        if let Some(turn) = turn
+            && let Ok(Err(error)) = timeout(WAKE_TIMEOUT, self.send_turn(id, turn)).await
+        {
+            logging::debug!(%error, transaction = id, "cannot wake a coordinator");
+        }
+    }
+
+    fn batcher(&self, queue: &str) -> Arc<Batcher<Message, ()>> {
+        let mut batchers = self.batchers.lock();
+        if batchers.len() > QUEUES_MAX {
+            batchers.retain(|_, it| Arc::strong_count(it) > 1);
+        }
+        let new = || Arc::new(Batcher::new(&Queue::new(&self.client, queue), send_all));
+        batchers.entry(queue.to_owned()).or_insert_with(new).clone()
+    }
+}
+
+async fn send_all(queue: Queue, messages: Vec<Message>) -> Vec<Result<(), Error>> {
+    let count = messages.len();
+    vec![queue.send_all(messages).await.map(drop); count]
+}

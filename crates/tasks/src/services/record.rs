@@ -1,0 +1,309 @@
+//! The stored form of a saga or TCC transaction, and its decisions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hasher as _;
+use std::ops::Not;
+use std::time::{Duration, UNIX_EPOCH};
+
+use althing_engine_api::{Error, ErrorKind, clock};
+use serde::de::Error as _;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::attempts::Attempts;
+use super::branch::Branch;
+use super::headers::Headers;
+use super::machines::{self, Call, Machine};
+use super::pivot::PivotRequests;
+use super::{FailingCall, Intervention, Operation, body};
+use crate::tasks::step::new_turn;
+
+/// Maximum stored size of a transaction, in bytes, on creation or a new reservation. Every engine
+/// accepts at least twice this size, which leaves room for the answers.
+const BYTES_MAX: usize = 512 << 10;
+
+/// One struct has the fields of both kinds, because serde keeps no JSON text in a tagged enum.
+///
+/// Earlier versions read the fields up to `trouble`, and drop the others when they write.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) kind: Kind,
+    #[serde(default)]
+    pub(super) steps: Vec<Branch>,
+    /// In order of arrival: the operation, the step, and whether it was refused.
+    #[serde(default)]
+    pub(super) answers: Vec<(Operation, usize, bool)>,
+    #[serde(default)]
+    pub(super) is_cancelled: bool,
+    #[serde(default)]
+    pub(super) reservations: Vec<Branch>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) is_confirmed: Option<bool>,
+    #[serde(default)]
+    pub(super) settled: BTreeSet<usize>,
+    /// Distinguishes sagas with the same ID, because services remember calls. It is empty for TCC,
+    /// whose clients call the services too and know only the ID.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) run: String,
+    /// In Unix seconds, as `deadline` and `ended` are.
+    pub(super) began: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) deadline: Option<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) trouble: Vec<FailingCall>,
+
+    /// The ID of the message whose holder makes the calls. Any other message is outdated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) turn: Option<String>,
+    /// Whether an earlier version has written it, which would not find it in the archive.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(super) stays: bool,
+    #[serde(default, skip_serializing_if = "Headers::is_empty")]
+    pub(super) trace: Headers,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) attempts: Vec<Attempts>,
+    #[serde(default, skip_serializing_if = "PivotRequests::is_empty")]
+    pub(super) pivot_requests: PivotRequests,
+    /// The former addresses of tasks whose messages can still wait there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) abandoned: Vec<(String, Attempts)>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) results: BTreeMap<usize, Box<RawValue>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) reason: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) interventions: Vec<Intervention>,
+    /// The steps that a person has done. Their services' barriers would pass over an undo.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) done_by_hand: BTreeSet<usize>,
+    /// The [`Record::fingerprint`] from before an operator changed an address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) submitted: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ended: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Kind {
+    #[default]
+    Saga,
+    Tcc,
+}
+
+impl Record {
+    pub(super) fn new(kind: Kind, timeout_seconds: Option<u64>) -> Self {
+        let began = unix_time().as_secs();
+        let deadline = timeout_seconds.map(|it| began.saturating_add(it.max(1)));
+        let run = match kind {
+            Kind::Saga => format!("{:08x}", rand::random::<u32>()),
+            Kind::Tcc => String::new(),
+        };
+        Self { kind, run, began, deadline, turn: Some(new_turn()), ..Self::default() }
+    }
+
+    pub(super) fn decode(id: &str, stored: &[u8]) -> Result<Self, Error> {
+        let mut record =
+            serde_json::from_slice(stored).and_then(Self::checked).map_err(|error| {
+                let message = format!("the stored state of transaction {id} is invalid");
+                Error::new(ErrorKind::Server, message).with_source(error)
+            })?;
+        record.stays |= record.turn.is_none();
+        Ok(record)
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a record has a form in JSON")
+    }
+
+    pub(super) fn encode_checked(&self) -> Result<Vec<u8>, Error> {
+        Some(self.encode()).filter(|it| it.len() <= BYTES_MAX).ok_or_else(|| {
+            let message =
+                format!("the transaction would exceed the size limit of {BYTES_MAX} bytes");
+            Error::new(ErrorKind::Input, message)
+                .with_hint("send IDs in the request bodies instead of large data")
+        })
+    }
+
+    pub(super) fn branches(&self) -> &[Branch] {
+        if self.kind == Kind::Saga { &self.steps } else { &self.reservations }
+    }
+
+    pub(super) fn branches_mut(&mut self) -> &mut [Branch] {
+        if self.kind == Kind::Saga { &mut self.steps } else { &mut self.reservations }
+    }
+
+    pub(super) fn address(&self, (operation, number): Call) -> Option<&str> {
+        self.branches().get(number)?.address(operation)
+    }
+
+    /// Returns the value of the header `althing-transaction`.
+    pub(super) fn name(&self, id: &str) -> String {
+        if self.run.is_empty() { id.to_owned() } else { format!("{id}.{}", self.run) }
+    }
+
+    /// Identifies the request that has created it. A repeated one can have newer headers.
+    pub(super) fn fingerprint(&self) -> u64 {
+        self.submitted.unwrap_or_else(|| {
+            let steps = Vec::from_iter(self.steps.iter().map(|it| {
+                (
+                    it.pivot,
+                    &it.action,
+                    &it.undo,
+                    &it.after,
+                    &it.inputs,
+                    body::normalize(it.body.get()).ok(),
+                )
+            }));
+            let mut hasher = fnv::FnvHasher::default();
+            hasher.write(&serde_json::to_vec(&(self.kind, steps)).expect("it has a form in JSON"));
+            hasher.finish()
+        })
+    }
+
+    pub(super) fn due(&self) -> Vec<Call> {
+        self.machine().due()
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.ended.is_some() || self.machine().outcome().is_some()
+    }
+
+    /// Returns the deadline, if it can still cancel the transaction.
+    pub(super) fn expiry(&self) -> Option<Duration> {
+        let deadline = Duration::from_secs(self.deadline?);
+        (self.decision().is_none() && self.reached_pivot().is_none()).then_some(deadline)
+    }
+
+    pub(super) fn is_late(&self) -> bool {
+        self.deadline.is_some_and(|it| it <= unix_time().as_secs())
+    }
+
+    pub(super) fn has_expired(&self) -> bool {
+        self.is_late() && self.expiry().is_some()
+    }
+
+    /// Registers a reservation and returns its branch number.
+    pub(super) fn reserve(&mut self, reservation: Branch) -> Result<usize, Error> {
+        if self.kind == Kind::Saga || self.is_confirmed.is_some() {
+            let message =
+                "the transaction does not accept reservations: it is already decided, or is a saga";
+            return Err(Error::new(ErrorKind::Aborted, message));
+        }
+        self.reservations.push(reservation);
+        self.encode_checked().map(|_| self.reservations.len() - 1)
+    }
+
+    pub(super) fn confirm(&mut self) -> Result<(), Error> {
+        let conflict = match (self.kind, self.decision()) {
+            (Kind::Saga, _) => "a saga cannot be confirmed: it runs automatically",
+            (_, Some(false)) => "the transaction is already cancelled",
+            (_, Some(true)) => return Ok(()),
+            (_, None) => {
+                self.is_confirmed = Some(true);
+                self.advance();
+                return Ok(());
+            }
+        };
+        Err(Error::new(ErrorKind::Aborted, conflict))
+    }
+
+    pub(super) fn cancel(&mut self) -> Result<(), Error> {
+        let conflict = match (self.decision(), self.reached_pivot()) {
+            (Some(true), _) => "the transaction is already confirmed or completed".to_owned(),
+            (Some(false), _) => return Ok(()),
+            (None, Some(step)) => format!("the saga has reached its pivot, step {step}"),
+            (None, None) => {
+                self.roll_back("it was cancelled".to_owned());
+                return Ok(());
+            }
+        };
+        Err(Error::new(ErrorKind::Aborted, conflict))
+    }
+
+    pub(super) fn expire(&mut self) {
+        self.roll_back("its deadline has passed".to_owned());
+    }
+
+    pub(super) fn roll_back(&mut self, reason: String) {
+        match self.kind {
+            Kind::Saga => self.is_cancelled = true,
+            Kind::Tcc => self.is_confirmed = Some(false),
+        }
+        self.reason = Some(reason);
+        self.advance();
+    }
+
+    pub(super) fn is_refusable(&self, (operation, number): Call) -> bool {
+        operation == Operation::Do && !self.steps.iter().take(number).any(|it| it.pivot)
+    }
+
+    /// Records that a due call has succeeded, or why it is refused.
+    pub(super) fn answer(&mut self, (operation, number): Call, refusal: Option<String>) {
+        // A late answer must not start the pivot.
+        let has_expired = self.has_expired();
+        match self.kind {
+            Kind::Saga => self.answers.push((operation, number, refusal.is_some())),
+            Kind::Tcc => _ = self.settled.insert(number),
+        }
+        self.reason = self.reason.take().or(refusal);
+        if has_expired && self.decision().is_none() { self.expire() } else { self.advance() }
+    }
+
+    /// Returns the pivot, if it may have started. It waits for all earlier steps.
+    fn reached_pivot(&self) -> Option<usize> {
+        self.steps.iter().position(|it| it.pivot).filter(|pivot| self.answers.len() >= *pivot)
+    }
+
+    /// Passes over the steps without an undo, and drops what is no longer needed.
+    fn advance(&mut self) {
+        let due = loop {
+            let due = self.due();
+            let skipped = Vec::from_iter(due.iter().filter(|it| self.address(**it).is_none()));
+            if skipped.is_empty() {
+                break due;
+            }
+            self.answers.extend(skipped.iter().map(|it| (it.0, it.1, false)));
+        };
+        self.trouble.retain(|it| due.contains(&it.call()));
+        if due.is_empty() {
+            self.ended = Some(unix_time().as_secs());
+            self.branches_mut().iter_mut().for_each(|it| it.headers.0.clear());
+        }
+    }
+
+    /// Returns whether it ends as done, once that is certain.
+    pub(super) fn decision(&self) -> Option<bool> {
+        match self.kind {
+            Kind::Tcc => self.is_confirmed,
+            Kind::Saga if self.is_cancelled || self.answers.iter().any(|it| it.2) => Some(false),
+            Kind::Saga => self.machine().outcome(),
+        }
+    }
+
+    fn machine(&self) -> Machine {
+        let steps = self.steps.iter().map(|it| &it.after);
+        match self.kind {
+            Kind::Saga => Machine::saga(steps, &self.answers, self.is_cancelled),
+            Kind::Tcc => Machine::tcc(self.reservations.len(), self.is_confirmed, &self.settled),
+        }
+    }
+
+    fn checked(self) -> serde_json::Result<Self> {
+        let is_whole = machines::plan(self.steps.iter().map(|it| &it.after)).is_ok()
+            && self.answers.iter().all(|it| it.1 < self.steps.len())
+            && self.steps.iter().all(|it| it.action.is_some())
+            && self.reservations.iter().all(|it| it.confirm.is_some() && it.cancel.is_some());
+        is_whole.then_some(self).ok_or_else(|| serde_json::Error::custom("a branch is incomplete"))
+    }
+}
+
+/// Returns whether `error` is that of a record which cannot be decoded.
+pub(super) fn is_damage(error: &Error) -> bool {
+    std::error::Error::source(error).is_some_and(|it| it.is::<serde_json::Error>())
+}
+
+/// Deadlines use the wall clock, because machines share them.
+pub(super) fn unix_time() -> Duration {
+    clock::system_time().duration_since(UNIX_EPOCH).unwrap_or_default()
+}

@@ -1,0 +1,287 @@
+//! What an operator can do about a transaction that does not end.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use althing_engine_api::engine::Page;
+use althing_engine_api::{Error, ErrorKind};
+use althing_macros::compile_once;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::address::{Address, is_task, without_secrets};
+use super::attempts::shortened;
+use super::headers::Headers;
+use super::machines::Call;
+use super::record::{Record, is_damage, unix_time};
+use super::store::OPEN;
+use super::{Coordinator, Operation, body};
+use crate::tasks::step::new_turn;
+
+/// The number of interventions that a transaction keeps.
+const INTERVENTIONS_MAX: usize = 64;
+
+/// A change by hand, for [`Coordinator::repair`]. Each also retries the waiting calls now.
+#[derive(Clone)]
+pub struct Repair(Change);
+
+#[derive(Clone)]
+enum Change {
+    Retry,
+    Headers(Option<String>, Headers),
+    Refuse(Call, String),
+    Redirect(Call, String),
+    Move { from: String, to: String },
+    Settle { call: Call, reason: String, result: Option<String> },
+}
+
+/// The trace that a [`Repair`] leaves in its transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Intervention {
+    /// In Unix seconds.
+    pub time: u64,
+    /// What was done, without secrets.
+    pub note: String,
+}
+
+impl Repair {
+    /// Ends the pauses of the calls that have failed.
+    pub const fn retry() -> Self {
+        Self(Change::Retry)
+    }
+
+    /// Sets headers, as after a token has expired. They go to the steps whose addresses start with
+    /// `service`, by default the host of the due call.
+    pub fn set_headers(
+        service: Option<&str>,
+        headers: impl IntoIterator<Item = (String, String)>,
+    ) -> Self {
+        let service = service.map(|it| it.trim_end_matches('/').to_owned());
+        Self(Change::Headers(service, Headers(headers.into_iter().collect())))
+    }
+
+    /// Replaces the address of one call. The new address gets the step's headers.
+    pub fn redirect(operation: Operation, branch: usize, to: &str) -> Self {
+        Self(Change::Redirect((operation, branch), to.to_owned()))
+    }
+
+    /// Replaces the start of all addresses. `from` ends with the host or with a part of the path.
+    pub fn move_service(from: &str, to: &str) -> Self {
+        let [from, to] = [from, to].map(|it| it.trim_end_matches('/').to_owned());
+        Self(Change::Move { from, to })
+    }
+
+    /// Counts a due call as successful, because a person has done its work. `result` is the JSON
+    /// that later steps get. The undo of such a step waits until it is settled too, or until this
+    /// one transaction is retried.
+    pub fn settle(operation: Operation, branch: usize, reason: &str, result: Option<&str>) -> Self {
+        let result = result.map(str::to_owned);
+        Self(Change::Settle { call: (operation, branch), reason: shortened(reason), result })
+    }
+
+    /// Counts a due `do` as refused, because a person knows that it has no effect. Unlike
+    /// cancelling, this also undoes a saga at its pivot.
+    pub fn refuse(operation: Operation, branch: usize, reason: &str) -> Self {
+        Self(Change::Refuse((operation, branch), shortened(reason)))
+    }
+
+    /// Fails with [`ErrorKind::Aborted`] if the transaction has nothing to which it applies.
+    fn apply(&self, record: &mut Record) -> Result<(), Error> {
+        if record.is_finished() {
+            return Err(inapplicable("the transaction has finished"));
+        }
+        let note = match &self.0 {
+            Change::Retry => None,
+            Change::Headers(service, headers) => {
+                Some(set_headers(record, service.as_deref(), headers.clone())?)
+            }
+            Change::Refuse(call, reason) => Some(refuse(record, *call, reason)?),
+            Change::Redirect(call @ (operation, number), to) => {
+                redirect(record, *call, to.clone())?;
+                Some(format!("redirected {operation}:{number} to {}", without_secrets(to)))
+            }
+            Change::Move { from, to } => Some(move_service(record, from, to)?),
+            Change::Settle { call, reason, result } => {
+                Some(settle(record, *call, reason, result.as_deref())?)
+            }
+        };
+        let time = unix_time().as_secs();
+        record.interventions.extend(note.map(|it| Intervention { time, note: shortened(&it) }));
+        if record.interventions.len() > INTERVENTIONS_MAX {
+            record.interventions.remove(0);
+        }
+        record.attempts.iter_mut().for_each(|it| it.hasten());
+        record.turn = Some(new_turn());
+        Ok(())
+    }
+}
+
+impl Coordinator {
+    /// Changes an unfinished transaction by hand. A call that is running can be made again.
+    ///
+    /// # Errors
+    /// The transaction has nothing to which the repair applies ([`ErrorKind::Aborted`]), or does
+    /// not exist. The repair is invalid, or the engine is unreachable.
+    #[compile_once]
+    pub async fn repair(&self, id: &str, repair: &Repair) -> Result<(), Error> {
+        let apply = |record: &mut Record| {
+            if matches!(repair.0, Change::Retry) {
+                let due = record.due();
+                record.done_by_hand.retain(|step| !due.contains(&(Operation::Undo, *step)));
+            }
+            repair.apply(record)
+        };
+        self.update(id, apply).await?.ok_or_else(|| super::unknown_id(id))
+    }
+
+    /// Repairs each unfinished transaction to which the repair applies, and returns their number.
+    ///
+    /// # Errors
+    /// The repair is invalid, or the engine is unreachable. Some can be changed then.
+    #[compile_once]
+    pub async fn repair_all(&self, repair: &Repair) -> Result<u64, Error> {
+        let apply = |record: &mut Record| match repair.0 {
+            // A healthy call is not made twice.
+            Change::Retry if !record.has_failures() => Err(inapplicable("no call has failed")),
+            _ => repair.apply(record),
+        };
+        let mut count = 0;
+        let mut page = Page::new("", Page::LIMIT_MAX);
+        loop {
+            let listed = self.0.store.kv.list_names(OPEN, &page).await?;
+            for result in join_all(listed.iter().map(|it| self.update(&it.0, apply))).await {
+                match result {
+                    Err(error) if error.kind() == ErrorKind::Aborted || is_damage(&error) => {}
+                    result => count += u64::from(result?.is_some()),
+                }
+            }
+            let Some((last, _)) = listed.get(Page::LIMIT_MAX - 1) else { return Ok(count) };
+            page = page.after(last);
+        }
+    }
+}
+
+/// Omits the addresses, which can have passwords.
+impl fmt::Debug for Repair {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Repair").finish_non_exhaustive()
+    }
+}
+
+fn set_headers(
+    record: &mut Record,
+    service: Option<&str>,
+    mut headers: Headers,
+) -> Result<String, Error> {
+    headers.normalize()?;
+    let host = |address: &str| Address::parse(address).ok().map(|it| it.service());
+    let due = BTreeSet::from_iter(record.due().iter().map(|it| record.address(*it).and_then(host)));
+    // One service must not get the token of another.
+    if service.is_none() && due.len() > 1 {
+        return Err(inapplicable("calls to several services are due").with_hint("name the service"));
+    }
+    let is_meant = |address: &str| match service {
+        Some(start) => rest_after(address, start).is_some(),
+        None => due.contains(&host(address)),
+    };
+    let mut count = 0;
+    for branch in record.branches_mut() {
+        if branch.addresses().any(|it| !is_task(it.1) && is_meant(it.1)) {
+            branch.headers.0.extend(headers.0.clone());
+            count += 1;
+        }
+    }
+    if count == 0 {
+        return Err(inapplicable("the transaction has no HTTP call to that service"));
+    }
+    Ok(format!("set the header {}", Vec::from_iter(headers.0.into_keys()).join(", ")))
+}
+
+fn move_service(record: &mut Record, from: &str, to: &str) -> Result<String, Error> {
+    let mut moved = Vec::new();
+    for (number, branch) in record.branches().iter().enumerate() {
+        for (operation, address) in branch.addresses() {
+            // A repeated move from `/a` to `/a/b` must not give `/a/b/b`.
+            let is_moved = to.len() > from.len() && rest_after(address, to).is_some();
+            let rest = rest_after(address, from).filter(|_| !is_moved);
+            moved.extend(rest.map(|rest| ((operation, number), format!("{to}{rest}"))));
+        }
+    }
+    if moved.is_empty() {
+        return Err(inapplicable("no address of the transaction has that start"));
+    }
+    moved.into_iter().try_for_each(|(call, address)| redirect(record, call, address))?;
+    Ok(format!("redirected {} to {}", without_secrets(from), without_secrets(to)))
+}
+
+fn rest_after<'a>(address: &'a str, start: &str) -> Option<&'a str> {
+    address.strip_prefix(start).filter(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
+}
+
+fn redirect(
+    record: &mut Record,
+    call @ (operation, number): Call,
+    to: String,
+) -> Result<(), Error> {
+    Address::check(&to, format_args!("the new address"))?;
+    if record.address(call).is_none() {
+        return Err(inapplicable(format!("the transaction has no call {operation}:{number}")));
+    }
+    record.submitted = Some(record.fingerprint());
+    if record.due().contains(&call) {
+        record.abandon_attempt(call);
+    }
+    let branch = &mut record.branches_mut()[number];
+    branch.set_address(operation, to);
+    branch.normalize(&format!("step {number}"))
+}
+
+fn settle(
+    record: &mut Record,
+    call @ (operation, number): Call,
+    reason: &str,
+    result: Option<&str>,
+) -> Result<String, Error> {
+    check_settling(record, call, reason)?;
+    record.keep_result(call, result.map(body::normalize).transpose()?).map_err(|message| {
+        Error::new(ErrorKind::Input, message).with_hint("give the result too")
+    })?;
+    record.done_by_hand.extend((operation == Operation::Do).then_some(number));
+    record.answer(call, None);
+    Ok(format!("settled {operation}:{number}: {reason}"))
+}
+
+fn refuse(
+    record: &mut Record,
+    call @ (operation, number): Call,
+    reason: &str,
+) -> Result<String, Error> {
+    check_settling(record, call, reason)?;
+    if !record.is_refusable(call) {
+        return Err(inapplicable("only a `do` up to the pivot can be refused"));
+    }
+    record.answer(call, Some(reason.to_owned()));
+    Ok(format!("refused {operation}:{number}: {reason}"))
+}
+
+fn check_settling(
+    record: &Record,
+    call @ (operation, number): Call,
+    reason: &str,
+) -> Result<(), Error> {
+    if reason.is_empty() {
+        return Err(Error::new(ErrorKind::Input, "settling a call needs a reason"));
+    }
+    let due = record.due();
+    if due.contains(&call) {
+        return Ok(());
+    }
+    let hint = due.first().map(|(operation, number)| format!("{operation}:{number} is due"));
+    let error = inapplicable(format!("the call {operation}:{number} is not due"));
+    Err(hint.into_iter().fold(error, Error::with_hint))
+}
+
+fn inapplicable(message: impl Into<String>) -> Error {
+    Error::new(ErrorKind::Aborted, message)
+}

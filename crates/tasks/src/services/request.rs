@@ -1,0 +1,50 @@
+//! What one attempt sends, to a URL or to a task.
+
+use std::time::Duration;
+
+use althing_transaction::transaction::Barrier;
+use serde_json::value::RawValue;
+
+use super::headers::Headers;
+use super::machines::Call;
+use super::record::Record;
+use super::{Operation, body};
+
+pub(super) struct Request {
+    /// The name of the call, and the trace.
+    pub(super) context: Headers,
+    /// The caller's headers. A task gets none, because operators see its message.
+    pub(super) secrets: Headers,
+    pub(super) body: String,
+    pub(super) timeout: Duration,
+}
+
+impl Request {
+    pub(super) fn new(id: &str, record: &Record, call @ (operation, number): Call) -> Self {
+        let branch = &record.branches()[number];
+        let mut context = record.trace.clone();
+        let values = [record.name(id), number.to_string(), operation.to_string()];
+        context.0.extend(Barrier::HEADERS.map(str::to_owned).into_iter().zip(values));
+        Self {
+            context,
+            secrets: branch.headers.clone(),
+            body: body_with_inputs(record, call),
+            timeout: branch.timeout(operation),
+        }
+    }
+}
+
+fn body_with_inputs(record: &Record, (operation, number): Call) -> String {
+    let branch = &record.branches()[number];
+    if branch.inputs.is_empty() {
+        return branch.body.get().to_owned();
+    }
+    let mut fields = body::fields(&branch.body).unwrap_or_default();
+    for (name, source) in &branch.inputs {
+        if *source != number || operation != Operation::Do {
+            let result = record.results.get(source).map_or(RawValue::NULL, |it| it);
+            fields.insert(name.clone(), result);
+        }
+    }
+    serde_json::to_string(&fields).expect("the fields are JSON")
+}

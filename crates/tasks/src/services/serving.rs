@@ -1,0 +1,208 @@
+//! Runs a coordinator: the worker on its queues, and the election for the sweep.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use althing_client::kv::Change;
+use althing_client::{Client, logging};
+use althing_engine_api::engine::Kind;
+use althing_engine_api::{Error, ErrorKind};
+use althing_macros::compile_once;
+use althing_work::queue::{ConsumerBuilder, Queue};
+use althing_work::work::{Attempt, Worker};
+use tokio::time::sleep;
+
+use super::http::Http;
+use super::post::Post;
+use super::record::Record;
+use super::store::OPEN;
+use super::sweep::{Sweep, report};
+use super::{Coordinator, Repair, STARTS_QUEUE, metrics, turn};
+use crate::tasks::Tasks;
+use crate::tasks::step::TURNS_QUEUE;
+
+/// How long the transactions of a crashed coordinator wait.
+const LEASE: Duration = Duration::from_secs(10);
+/// Only crashes count as attempts at a message, and none may end a transaction.
+const ATTEMPTS: u32 = 1_000_000;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const PEERS_INTERVAL: Duration = Duration::from_secs(5);
+/// A coordinator's payload in the election. That of a version without the archive is empty.
+const PAYLOAD: &str = "archives";
+
+impl Coordinator {
+    /// The default number of transactions on which one coordinator works at a time.
+    pub const SLOTS: u32 = 768;
+    /// The default time for which a finished transaction is kept: one week.
+    pub const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+
+    /// Executes transactions by calling the services. Never returns. The coordinators of one engine
+    /// share the work. Without CA certificates on the system, calls to `https://` fail.
+    pub async fn run(self) {
+        self.run_on(Worker::new(Self::SLOTS).unlisted(), Self::RETENTION).await;
+    }
+
+    /// Like [`Self::run`], until `worker` stops or is drained. One service gets a quarter of its
+    /// slots. A finished transaction is deleted after `retention`.
+    #[compile_once]
+    pub async fn run_on(&self, worker: Worker, retention: Duration) {
+        metrics::record_sagas(None);
+        let http = Arc::new(Http::new(worker.slots().total()));
+        let serving = Serving { coordinator: self, worker, http, retention };
+        let mut last_error = None;
+        while !serving.worker.slots().is_draining() {
+            let Err(error) = Box::pin(serving.run()).await else { return };
+            report(&mut last_error, Err(error), "the coordinator is not calling services");
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+struct Serving<'a> {
+    coordinator: &'a Coordinator,
+    worker: Worker,
+    http: Arc<Http>,
+    retention: Duration,
+}
+
+impl Serving<'_> {
+    async fn run(&self) -> Result<(), Error> {
+        let prepared = async {
+            self.look_at_peers().await?;
+            self.has_queues().await
+        };
+        let has_queues = tokio::select! {
+            has_queues = prepared => has_queues?,
+            () = self.worker.slots().draining() => return Ok(()),
+        };
+        tokio::select! {
+            result = self.share_work(), if has_queues => result,
+            result = self.work_alone(), if !has_queues => result,
+            never = self.follow_peers() => match never {},
+            never = self.follow_retries() => match never {},
+        }
+    }
+
+    async fn has_queues(&self) -> Result<bool, Error> {
+        match Queue::new(self.client(), TURNS_QUEUE).create().await {
+            Err(error) if error.kind() == ErrorKind::Unsupported => Ok(false),
+            // A login can have rights only for keys and elections.
+            Err(error) if matches!(error.kind(), ErrorKind::Denied | ErrorKind::Unsafe) => {
+                logging::warn!(%error, "without queues, only one coordinator calls the services");
+                Ok(false)
+            }
+            created => created.map(|()| true),
+        }
+    }
+
+    async fn share_work(&self) -> Result<(), Error> {
+        let work = async { tokio::try_join!(self.take_turns(self.client()), self.take_starts()) };
+        tokio::select! {
+            result = work => result.map(drop),
+            never = self.sweep_while_leading() => match never {},
+        }
+    }
+
+    /// The leader keeps the queue in its memory, and fills it from a watch.
+    async fn work_alone(&self) -> Result<(), Error> {
+        let leadership = tokio::select! {
+            leadership = self.client().election(OPEN).campaign(PAYLOAD) => leadership?,
+            () = self.worker.slots().draining() => return Ok(()),
+        };
+        let post = Post::new(&Client::with_engine(althing_engines::private_memory()));
+        let work = async {
+            tokio::select! {
+                result = self.take_turns(&post.client) => result,
+                result = self.feed(&post) => result,
+                never = self.sweep(&post) => match never {},
+            }
+        };
+        leadership.run(work).await?
+    }
+
+    async fn feed(&self, post: &Post) -> Result<(), Error> {
+        let mut watch = self.client().kv().watch(OPEN);
+        loop {
+            for change in watch.changed().await? {
+                let Change::Set(entry) = change else { continue };
+                let id = &entry.key[OPEN.len()..];
+                let turn = Record::decode(id, &entry.value).ok().and_then(|it| it.turn);
+                post.wake(id, turn.as_deref()).await;
+            }
+        }
+    }
+
+    async fn take_turns(&self, queues: &Client) -> Result<(), Error> {
+        // The sweep can send a turn again as soon as its message is done.
+        let consumer = consumer(queues, TURNS_QUEUE).retention(Duration::ZERO).start().await?;
+        let context = (self.coordinator.0.clone(), self.http.clone());
+        let take = move |attempt: Attempt| {
+            let (shared, http) = context.clone();
+            Box::pin(async move { turn::take(&shared, &http, attempt.message()).await })
+        };
+        self.worker.consume(consumer).run(take).await
+    }
+
+    async fn take_starts(&self) -> Result<(), Error> {
+        let consumer = consumer(self.client(), STARTS_QUEUE).start().await?;
+        let coordinator = self.coordinator.clone();
+        let start = move |attempt: Attempt| {
+            let coordinator = coordinator.clone();
+            async move { coordinator.start_from(attempt.message()).await }
+        };
+        let running = self.worker.consume(consumer).run(start);
+        #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+        let running = Tasks::new(self.client(), STARTS_QUEUE).relay_during(running);
+        running.await
+    }
+
+    async fn sweep_while_leading(&self) -> Infallible {
+        let mut last_error = None;
+        loop {
+            let leading = async {
+                let leadership = self.client().election(OPEN).campaign(PAYLOAD).await?;
+                leadership.run(self.sweep(&self.coordinator.0.post)).await.map(drop)
+            };
+            report(&mut last_error, leading.await, "the coordinator has left the election");
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn sweep(&self, post: &Post) -> Infallible {
+        Sweep { shared: &self.coordinator.0, post, retention: self.retention }.run().await
+    }
+
+    async fn follow_peers(&self) -> Infallible {
+        loop {
+            sleep(PEERS_INTERVAL).await;
+            // The consumers report an outage.
+            let _ = self.look_at_peers().await;
+        }
+    }
+
+    async fn look_at_peers(&self) -> Result<(), Error> {
+        let peers = self.client().list_members(Kind::Election, OPEN).await?;
+        let has_older = peers.iter().any(|it| it.payload != PAYLOAD.as_bytes());
+        self.coordinator.0.has_older_peer.store(has_older, Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn follow_retries(&self) -> Infallible {
+        loop {
+            self.coordinator.0.retry_now.notified().await;
+            if let Err(error) = self.coordinator.repair_all(&Repair::retry()).await {
+                logging::warn!(%error, "cannot retry the waiting calls now");
+            }
+        }
+    }
+
+    fn client(&self) -> &Client {
+        &self.coordinator.0.client
+    }
+}
+
+fn consumer(client: &Client, queue: &str) -> ConsumerBuilder {
+    Queue::new(client, queue).consumer().lease(LEASE).attempts(ATTEMPTS).follow_policy(false)
+}

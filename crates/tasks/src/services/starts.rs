@@ -1,0 +1,101 @@
+//! Starts a saga by a message, which can pass through an outbox.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_engine_api::sync::Mutex;
+use althing_engine_api::{Error, ErrorKind};
+use althing_work::queue::Message;
+use althing_work::work::Failure;
+use serde::{Deserialize, Serialize};
+
+use super::body::invalid_json;
+use super::plan::Definition;
+use super::record::Record;
+use super::{Coordinator, Plan, check_id, id_in_use};
+
+/// Marks the message of a start, and has the saga's ID.
+const START_HEADER: &str = "althing-saga";
+/// The least number of its latest starts that a client remembers.
+const REMEMBERED_MIN: usize = 10_000;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The starts that one client has sent. Nobody has told it whether their IDs were free, so it must
+/// not take the outcome of another saga for that of its own.
+#[derive(Clone, Debug, Default)]
+pub struct SentStarts(Arc<Mutex<Fingerprints>>);
+
+#[derive(Debug, Default)]
+struct Fingerprints {
+    newer: HashMap<String, u64>,
+    older: HashMap<String, u64>,
+}
+
+/// The body of the message.
+#[derive(Serialize, Deserialize)]
+struct Start {
+    id: String,
+    saga: Definition,
+    /// The time in the outbox counts too.
+    deadline: Option<u64>,
+}
+
+impl SentStarts {
+    /// Returns the message for [`STARTS_QUEUE`](super::STARTS_QUEUE).
+    pub fn add(&self, id: &str, plan: Plan) -> Result<Message, Error> {
+        check_id(id)?;
+        let record = plan.clone().into_record()?;
+        record.encode_checked()?;
+        let start = Start { id: id.to_owned(), saga: plan.definition, deadline: record.deadline };
+        let body = serde_json::to_vec(&start).map_err(invalid_json)?;
+        let fingerprint = record.fingerprint();
+        let mut known = self.0.lock();
+        if known.newer.len() == REMEMBERED_MIN {
+            known.older = std::mem::take(&mut known.newer);
+        }
+        known.newer.insert(start.id, fingerprint);
+        Ok(Message::new(body).header(START_HEADER, id))
+    }
+
+    pub(super) fn get(&self, id: &str) -> Option<u64> {
+        let known = self.0.lock();
+        known.newer.get(id).or_else(|| known.older.get(id)).copied()
+    }
+
+    pub(super) fn remove(&self, id: &str) {
+        let mut known = self.0.lock();
+        known.newer.remove(id);
+        known.older.remove(id);
+    }
+
+    /// Fails if this client has sent other steps under the ID.
+    pub(super) fn check(&self, id: &str, found: &Record) -> Result<(), Error> {
+        let differs = self.get(id).is_some_and(|sent| sent != found.fingerprint());
+        if differs { Err(id_in_use(id)) } else { Ok(()) }
+    }
+}
+
+impl Coordinator {
+    pub(super) async fn start_from(&self, message: &Message) -> Result<(), Failure> {
+        let started = async {
+            let Start { id, saga, deadline } =
+                serde_json::from_slice(&message.body).map_err(invalid_json)?;
+            let record = Plan::from(saga).with_trace_of(message).into_record()?;
+            let mut record = Record { deadline, ..record };
+            if record.is_late() {
+                record.expire();
+            }
+            self.create(&id, record).await
+        };
+        started.await.map(drop).map_err(|error| match error.kind() {
+            ErrorKind::Input | ErrorKind::Busy => Failure::reject(error),
+            _ => Failure::retry_after(RETRY_PAUSE, error),
+        })
+    }
+}
+
+/// Returns what operators may see of a body. Of the start of a saga, that is only the ID.
+pub fn shown_body(message: &Message) -> &[u8] {
+    message.headers.get(START_HEADER).map_or(&message.body, String::as_bytes)
+}

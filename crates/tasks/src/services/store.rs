@@ -1,0 +1,231 @@
+//! Keeps the records as keys. A finished one moves to the archive, so the others are cheap to list.
+//!
+//! An engine changes one key at a time, so three rules make the move safe:
+//!
+//! - The archive gets a record before its open key is deleted. A reader looks in the other order.
+//! - The archive has the last word. An open key beside it is a leftover, or a repeated submission.
+//! - Forgetting leaves an empty value in the archive, on which a late move fails.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_client::kv::Write;
+use althing_client::{Client, Kv};
+use althing_engine_api::Error;
+use althing_engine_api::engine::{Condition, Engine, Entry, Page, Written, check_name};
+use futures_util::future::try_join_all;
+
+use super::batcher::Batcher;
+use super::record::{Record, unix_time};
+
+/// The start of the keys of unfinished transactions, and the name of the coordinators' election.
+pub(super) const OPEN: &str = "althing-transactions/";
+pub(super) const ARCHIVE: &str = "althing/saga-archive/";
+/// Each key continues with a Unix time, and lists IDs that have entered the archive then.
+const ENDS: &str = "althing/saga-ends/";
+/// The number of such keys that one request lists.
+const ENDS_PAGE: usize = 20;
+const MOVE_LINGER: Duration = Duration::from_millis(20);
+
+pub(super) struct Store {
+    pub(super) kv: Kv,
+    reads: Batcher<String, Option<Entry>>,
+    changes: Batcher<Write, Written>,
+    /// A full engine refuses new keys, which must not fail the changes of others.
+    creations: Batcher<Write, Written>,
+    moves: Batcher<Move, Written>,
+}
+
+pub(super) struct Stored {
+    pub(super) record: Record,
+    /// That of the open key, if it exists.
+    revision: Option<u64>,
+    archive: Archive,
+}
+
+enum Archive {
+    Has(u64),
+    /// Has the condition under which it has not changed since.
+    Lacks(Condition),
+}
+
+struct Move {
+    write: Write,
+    ended: u64,
+}
+
+impl Store {
+    pub(super) fn new(client: &Client) -> Self {
+        let engine = client.engine();
+        Self {
+            kv: client.kv(),
+            reads: Batcher::new(engine, read_each),
+            changes: Batcher::new(engine, write_each),
+            creations: Batcher::new(engine, write_each),
+            moves: Batcher::new(engine, move_each).lingering(MOVE_LINGER),
+        }
+    }
+
+    pub(super) async fn load(&self, id: &str) -> Result<Option<Stored>, Error> {
+        let mut seen = Condition::Absent;
+        loop {
+            let open = self.read(OPEN, id).await?;
+            let revision = open.as_ref().map(|it| it.revision);
+            let (archive, entry) = match self.read(ARCHIVE, id).await? {
+                None => (Archive::Lacks(Condition::Absent), open),
+                Some(it) if !it.value.is_empty() => (Archive::Has(it.revision), Some(it)),
+                Some(it) if seen == Condition::Revision(it.revision) => {
+                    (Archive::Lacks(seen), open)
+                }
+                // The open key could be the very record that was forgotten, so it is read again.
+                Some(it) => {
+                    seen = Condition::Revision(it.revision);
+                    continue;
+                }
+            };
+            let record = entry.map(|it| Record::decode(id, &it.value)).transpose()?;
+            return Ok(record.map(|record| Stored { record, revision, archive }));
+        }
+    }
+
+    /// Like [`Self::load`], in one round trip. Only a record that existed before this call can be
+    /// trusted not to be a repeated submission, such as one that a message names.
+    pub(super) async fn load_named(&self, id: &str) -> Result<Option<Stored>, Error> {
+        let (Some(open), None) = tokio::try_join!(self.read(OPEN, id), self.read(ARCHIVE, id))?
+        else {
+            return Box::pin(self.load(id)).await;
+        };
+        let record = Record::decode(id, &open.value)?;
+        let archive = Archive::Lacks(Condition::Absent);
+        Ok(Some(Stored { record, revision: Some(open.revision), archive }))
+    }
+
+    /// Stores a new record, and then runs `wake`. Returns `false` if the ID has a record, which can
+    /// be in the archive.
+    pub(super) async fn create(
+        &self,
+        id: &str,
+        record: &Record,
+        wake: impl Future<Output = ()>,
+    ) -> Result<bool, Error> {
+        let value = record.encode_checked()?;
+        let write = Write::put(format!("{OPEN}{id}"), &value).if_absent();
+        let Written::Done(revision) = self.creations.call(write, value.len()).await? else {
+            return Ok(false);
+        };
+        let (archived, ()) = tokio::join!(self.read(ARCHIVE, id), wake);
+        if archived?.is_none_or(|it| it.value.is_empty()) {
+            return Ok(true);
+        }
+        self.delete(OPEN, id, revision).await.map(|()| false)
+    }
+
+    /// Writes an open record, and returns its new revision, or `None` after another's change.
+    pub(super) async fn save(&self, id: &str, stored: &Stored) -> Result<Option<u64>, Error> {
+        let Some(revision) = stored.revision else { return Ok(None) };
+        let value = stored.record.encode();
+        let write = Write::put(format!("{OPEN}{id}"), &value).if_revision(revision);
+        Ok(match self.changes.call(write, value.len()).await? {
+            Written::Done(revision) => Some(revision),
+            Written::Refused => None,
+        })
+    }
+
+    /// Moves a finished record. Returns its revision in the archive, or `None` after another's
+    /// change.
+    pub(super) async fn archive(&self, id: &str, stored: &Stored) -> Result<Option<u64>, Error> {
+        let written = match stored.archive {
+            Archive::Has(revision) => Written::Done(revision),
+            Archive::Lacks(condition) => {
+                let value = stored.record.encode();
+                let write = Write { condition, ..Write::put(format!("{ARCHIVE}{id}"), &value) };
+                let ended = stored.record.ended.unwrap_or_default();
+                self.moves.call(Move { write, ended }, value.len()).await?
+            }
+        };
+        let Written::Done(archived) = written else { return Ok(None) };
+        if let Some(revision) = stored.revision {
+            self.delete(OPEN, id, revision).await?;
+        }
+        Ok(Some(archived))
+    }
+
+    /// Deletes a finished record. Returns `false` after another's change.
+    pub(super) async fn forget(&self, id: &str, stored: &Stored) -> Result<bool, Error> {
+        let Some(revision) = self.archive(id, stored).await? else { return Ok(false) };
+        let write = Write::put(format!("{ARCHIVE}{id}"), "").if_revision(revision);
+        Ok(self.changes.call(write, 0).await? != Written::Refused)
+    }
+
+    /// Deletes some archived records that are older than `retention`. Returns whether it found any.
+    pub(super) async fn prune(&self, retention: Duration) -> Result<bool, Error> {
+        let limit = unix_time().saturating_sub(retention).as_secs();
+        let mut lists = self.kv.list_names(ENDS, &Page::new("", ENDS_PAGE)).await?;
+        lists.retain(|it| it.0 < sortable(limit));
+        try_join_all(lists.iter().map(|it| self.prune_list(&it.0, limit))).await?;
+        Ok(!lists.is_empty())
+    }
+
+    pub(super) async fn read(&self, root: &str, id: &str) -> Result<Option<Entry>, Error> {
+        let key = format!("{root}{id}");
+        check_name("key", &key)?;
+        self.reads.call(key, 0).await
+    }
+
+    pub(super) async fn delete(&self, root: &str, id: &str, revision: u64) -> Result<(), Error> {
+        let write = Write::delete(format!("{root}{id}")).if_revision(revision);
+        self.changes.call(write, 0).await.map(drop)
+    }
+
+    async fn prune_list(&self, name: &str, limit: u64) -> Result<(), Error> {
+        let Some(list) = self.read(ENDS, name).await? else { return Ok(()) };
+        let ids = String::from_utf8_lossy(&list.value);
+        try_join_all(ids.lines().map(|id| self.prune_record(id, limit))).await?;
+        self.delete(ENDS, name, list.revision).await
+    }
+
+    async fn prune_record(&self, id: &str, limit: u64) -> Result<(), Error> {
+        let Some(entry) = self.read(ARCHIVE, id).await? else { return Ok(()) };
+        // A later transaction with this ID is in a later list.
+        if Record::decode(id, &entry.value).is_ok_and(|it| it.ended >= Some(limit)) {
+            return Ok(());
+        }
+        self.delete(ARCHIVE, id, entry.revision).await
+    }
+}
+
+impl Stored {
+    pub(super) const fn is_archived(&self) -> bool {
+        matches!(self.archive, Archive::Has(_))
+    }
+
+    pub(super) const fn saved_as(&mut self, revision: u64) {
+        self.revision = Some(revision);
+    }
+}
+
+async fn read_each(
+    engine: Arc<dyn Engine>,
+    keys: Vec<String>,
+) -> Vec<Result<Option<Entry>, Error>> {
+    engine.read_each(&keys).await
+}
+
+async fn write_each(engine: Arc<dyn Engine>, writes: Vec<Write>) -> Vec<Result<Written, Error>> {
+    engine.write_each(&writes).await
+}
+
+/// Lists the IDs first, so that no crash leaves a record that is never pruned.
+async fn move_each(engine: Arc<dyn Engine>, moves: Vec<Move>) -> Vec<Result<Written, Error>> {
+    let time = moves.iter().map(|it| it.ended).fold(unix_time().as_secs(), u64::max);
+    let key = format!("{ENDS}{}.{:016x}", sortable(time), rand::random::<u64>());
+    let ids = Vec::from_iter(moves.iter().map(|it| &it.write.key[ARCHIVE.len()..])).join("\n");
+    if let Err(error) = engine.write(&Write::put(key, ids)).await {
+        return vec![Err(error); moves.len()];
+    }
+    write_each(engine, moves.into_iter().map(|it| it.write).collect()).await
+}
+
+fn sortable(seconds: u64) -> String {
+    format!("{seconds:012}")
+}

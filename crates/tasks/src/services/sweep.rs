@@ -1,0 +1,149 @@
+//! The leader's chores: it finds transactions without a message, counts them, and prunes old ones.
+//!
+//! A record and its message are two writes. The message is missing after a crash between them,
+//! after a purge of the queue, and if an earlier version has written the record.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use althing_client::logging;
+use althing_engine_api::engine::Page;
+use althing_engine_api::{Error, clock};
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::coordinator::Shared;
+use super::metrics;
+use super::post::Post;
+use super::record::{is_damage, unix_time};
+use super::store::OPEN;
+use crate::tasks::step::new_turn;
+
+const PASS_PAUSE: Duration = Duration::from_secs(1);
+const PASS_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// How much longer than a pass its pause is.
+const PAUSE_FACTOR: u32 = 50;
+/// It bounds the load, however many transactions are open.
+const PAGE_PAUSE: Duration = Duration::from_millis(500);
+/// The time after which an unchanged record is examined again.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(300);
+const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) struct Sweep<'a> {
+    pub(super) shared: &'a Shared,
+    /// Reaches the queue of turns.
+    pub(super) post: &'a Post,
+    pub(super) retention: Duration,
+}
+
+/// What the last pass knew of an open key.
+#[derive(Clone, Copy, Default)]
+struct Seen {
+    /// The revision that it has examined, and when.
+    examined: Option<(u64, Duration)>,
+    is_finished: bool,
+    failing: usize,
+}
+
+impl Sweep<'_> {
+    pub(super) async fn run(&self) -> Infallible {
+        let _gauges = scopeguard::guard((), |()| metrics::record_sagas(None));
+        metrics::record_sagas(Some((0, 0)));
+        tokio::join!(self.keep_passing(), self.keep_pruning()).0
+    }
+
+    async fn keep_passing(&self) -> Infallible {
+        let mut known = HashMap::new();
+        let mut last_error = None;
+        loop {
+            let start = clock::now();
+            let result = self.pass(&mut known).await;
+            report(&mut last_error, result, "cannot examine the open transactions");
+            let unfinished = known.values().filter(|it| !it.is_finished).count();
+            metrics::record_sagas(Some((unfinished, known.values().map(|it| it.failing).sum())));
+            // ZooKeeper lists all keys for each page.
+            sleep((PAUSE_FACTOR * clock::since(start)).clamp(PASS_PAUSE, PASS_PAUSE_MAX)).await;
+        }
+    }
+
+    async fn keep_pruning(&self) -> Infallible {
+        let mut last_error = None;
+        loop {
+            let result = self.shared.store.prune(self.retention).await;
+            if !matches!(result, Ok(true)) {
+                report(&mut last_error, result.map(drop), "cannot delete old transactions");
+                sleep(PRUNE_INTERVAL.min(self.retention).max(PASS_PAUSE)).await;
+            }
+        }
+    }
+
+    async fn pass(&self, known: &mut HashMap<String, Seen>) -> Result<(), Error> {
+        let mut found = HashMap::new();
+        let mut result = Ok(());
+        let mut page = Page::new("", Page::LIMIT_MAX);
+        loop {
+            let listed = self.shared.store.kv.list_names(OPEN, &page).await?;
+            let visits = listed.iter().map(|it| self.visit(&it.0, it.1, known.get(&it.0)));
+            for (seen, (id, _)) in join_all(visits).await.into_iter().zip(&listed) {
+                let seen = seen.map_err(|error| result = Err(error)).ok();
+                found.insert(id.clone(), seen.or_else(|| known.remove(id)).unwrap_or_default());
+            }
+            let Some((last, _)) = listed.get(Page::LIMIT_MAX - 1) else { break };
+            page = page.after(last);
+            sleep(PAGE_PAUSE).await;
+        }
+        *known = found;
+        result
+    }
+
+    async fn visit(&self, id: &str, revision: u64, last: Option<&Seen>) -> Result<Seen, Error> {
+        // Most transactions end before the next pass, and are never read here.
+        let Some(last) = last else { return Ok(Seen::default()) };
+        let interval = RECHECK_INTERVAL.min(self.retention);
+        if last.examined.is_some_and(|it| it.0 == revision && clock::since(it.1) < interval) {
+            return Ok(*last);
+        }
+        let failing = match Box::pin(self.examine(id, revision)).await {
+            Err(error) if is_damage(&error) => {
+                logging::warn!(transaction = id, "the entry is not a transaction; delete it");
+                None
+            }
+            failing => failing?,
+        };
+        let examined = Some((revision, clock::now()));
+        Ok(Seen { examined, is_finished: failing.is_none(), failing: failing.unwrap_or(0) })
+    }
+
+    /// Returns the number of its failing calls, or `None` if it is finished.
+    async fn examine(&self, id: &str, revision: u64) -> Result<Option<usize>, Error> {
+        let Shared { store, has_older_peer, .. } = self.shared;
+        let Some(mut stored) = store.load(id).await? else { return Ok(None) };
+        let record = &stored.record;
+        if record.is_finished() {
+            let end = Duration::from_secs(record.ended.unwrap_or(record.began));
+            if stored.is_archived() || !record.stays && !has_older_peer.load(Ordering::Relaxed) {
+                store.archive(id, &stored).await?;
+            } else if end.saturating_add(self.retention) < unix_time() {
+                store.delete(OPEN, id, revision).await?;
+            }
+            return Ok(None);
+        }
+        let is_adopted = record.turn.is_none();
+        let turn = stored.record.turn.get_or_insert_with(new_turn).clone();
+        if !is_adopted || store.save(id, &stored).await?.is_some() {
+            self.post.send_turn(id, &turn).await?;
+        }
+        Ok(Some(stored.record.trouble.len()))
+    }
+}
+
+/// Logs an error of work that is repeated, unless it is the same as the last.
+pub(super) fn report(last: &mut Option<String>, result: Result<(), Error>, what: &str) {
+    let message = result.as_ref().err().map(|it| it.message().to_owned());
+    if let Some(error) = result.err().filter(|_| message != *last) {
+        logging::warn!(%error, "{what}; retrying");
+    }
+    *last = message;
+}

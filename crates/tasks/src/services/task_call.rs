@@ -1,0 +1,71 @@
+//! Calls a task through its queue. The worker's side is `tasks::step`.
+
+use althing_client::logging;
+use althing_engine_api::Error;
+use althing_work::queue::retry::{persist, persist_while_full};
+use althing_work::queue::{Message, Queue};
+use serde::{Deserialize, Serialize};
+
+use super::attempts::{Attempts, Event};
+use super::machines::Call;
+use super::post::Post;
+use super::record::Record;
+use super::request::Request;
+use crate::tasks::format;
+use crate::tasks::step::{Answer, TICKET_HEADER};
+
+/// Names one message of one call. It returns with the reply.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Ticket {
+    pub(super) id: String,
+    pub(super) run: String,
+    pub(super) call: Call,
+    pub(super) serial: u32,
+}
+
+impl Ticket {
+    pub(super) fn new(id: &str, record: &Record, attempts: Attempts) -> Self {
+        let Attempts { call, serial, .. } = attempts;
+        Self { id: id.to_owned(), run: record.run.clone(), call, serial }
+    }
+
+    /// Returns `None` if the message is no reply.
+    pub(super) fn of_reply(message: &Message) -> Option<(Self, Answer)> {
+        let ticket = serde_json::from_str(message.headers.get(TICKET_HEADER)?).ok()?;
+        Some((ticket, serde_json::from_slice(&message.body).ok()?))
+    }
+
+    pub(super) async fn send(
+        &self,
+        post: &Post,
+        queue: &str,
+        name: &str,
+        Request { context, body, .. }: Request,
+    ) -> Result<Event, Error> {
+        let fields = if body == "null" { "{}" } else { &body };
+        let ticket = serde_json::to_string(self).expect("a ticket has a form in JSON");
+        let mut message = Message::new(format::call(name, fields)).id(self.message_id());
+        message.headers = context.0;
+        let message = message.header(TICKET_HEADER, ticket);
+        persist_while_full(|| post.send(queue, message.clone())).await.map(|()| Event::Sent)
+    }
+
+    /// Looks for the message after its time limit.
+    pub(super) async fn inquire(&self, queue: &Queue) -> Result<Event, Error> {
+        let id = self.message_id();
+        persist(|| queue.is_unfinished(&id)).await.map(|is_queued| Event::Overdue { is_queued })
+    }
+
+    /// Deletes the message, so that a step does not start long after its saga was undone.
+    pub(super) async fn withdraw(&self, queue: &Queue) {
+        let id = self.message_id();
+        if let Err(error) = persist(|| queue.cancel(&id)).await {
+            logging::debug!(%error, id, "cannot withdraw a task");
+        }
+    }
+
+    fn message_id(&self) -> String {
+        let Self { id, run, call: (operation, number), serial } = self;
+        format!("{id}.{run}/{number}/{operation}/{serial}")
+    }
+}

@@ -1,0 +1,287 @@
+//! One turn of a transaction: the holder of its message makes calls until all of them wait.
+//!
+//! The record names that message. Whoever gives the transaction new work names a new one, so nobody
+//! waits for a holder that sleeps or hangs. Each answer is stored before the calls that follow it.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Duration;
+
+use althing_client::logging;
+use althing_engine_api::Error;
+use althing_work::queue::retry::persist_while_full;
+use althing_work::queue::{Message, Queue};
+use althing_work::work::Failure;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use tokio::time::timeout;
+
+use super::FailingCall;
+use super::address::{Address, is_task};
+use super::attempts::{Attempts, Event};
+use super::coordinator::Shared;
+use super::http::Http;
+use super::machines::Call;
+use super::record::{Record, is_damage, unix_time};
+use super::request::Request;
+use super::store::Stored;
+use super::task_call::Ticket;
+use crate::tasks::step::Answer;
+
+/// The interval at which a turn with a long call looks for the changes of others.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause of a call whose service has no room. It costs no attempt.
+const CROWDED_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
+/// The pause of a turn after an error of the engine.
+const ERROR_PAUSE: Duration = Duration::from_secs(1);
+/// Maximum events in one write. Each one replays the whole transaction.
+const EVENTS_MAX: usize = 32;
+const DONE_BY_HAND: &str = "the step was done by hand, so its service may ignore the undo; settle \
+                            the undo too, or retry this one saga to call the service";
+
+/// Handles one message. It is postponed for as long as the transaction has nothing to do.
+pub(super) async fn take(shared: &Shared, http: &Http, message: &Message) -> Result<(), Failure> {
+    let reply = Ticket::of_reply(message);
+    let body = String::from_utf8_lossy(&message.body);
+    let id = reply.as_ref().map_or(&*body, |it| &it.0.id);
+    if super::check_id(id).is_err() {
+        return Err(Failure::reject("the message names no transaction"));
+    }
+    let turn = Turn { shared, http, id, message: message.id.as_deref(), token: rand::random() };
+    match turn.run(reply.as_ref()).await {
+        Ok(None) => Ok(()),
+        Ok(Some(pause)) => Err(Failure::postpone(pause, "the transaction waits")),
+        // The sweep reports it.
+        Err(error) if is_damage(&error) => Ok(()),
+        Err(error) => Err(Failure::postpone(ERROR_PAUSE, error)),
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Turn<'a> {
+    shared: &'a Shared,
+    http: &'a Http,
+    id: &'a str,
+    message: Option<&'a str>,
+    /// Tells it from other holders of the same message.
+    token: u32,
+}
+
+/// The calls of a turn. Dropping one aborts it.
+#[derive(Default)]
+struct Calls<'a> {
+    running: Vec<(Attempts, BoxFuture<'a, Option<Event>>)>,
+    crowded: Crowded,
+}
+
+/// Until when a call waits for room at its service.
+type Crowded = BTreeMap<Call, Duration>;
+
+impl<'a> Turn<'a> {
+    /// Returns the time until this message is needed again.
+    async fn run(self, reply: Option<&(Ticket, Answer)>) -> Result<Option<Duration>, Error> {
+        let mut found = self.shared.store.load_named(self.id).await?;
+        if let Some((ticket, answer)) = reply {
+            found = self.change(found, |record| self.accept(record, ticket, answer)).await?;
+        }
+        let mut calls = Calls::default();
+        let mut events = Vec::new();
+        loop {
+            let crowded = &calls.crowded;
+            found = self.change(found, |record| self.progress(record, &events, crowded)).await?;
+            let Some(stored) = found.as_mut().filter(|it| self.owns(&it.record)) else {
+                return Ok(None);
+            };
+            let due = stored.record.due();
+            calls.running.retain(|it| due.contains(&it.0.call));
+            self.withdraw_tasks(&mut stored.record, &due).await;
+            if due.is_empty() && stored.record.is_finished() {
+                return self.finish(stored).await;
+            }
+            let pause = self.start_calls(&stored.record, &due, &mut calls);
+            if calls.running.is_empty() {
+                return Ok(Some(pause));
+            }
+            let ended = timeout(pause.min(RELOAD_INTERVAL), calls.next_events()).await;
+            // An outage of the engine must not abort a call, or keep it from its answer.
+            if ended.is_err()
+                && let Ok(Ok(again)) = timeout(ERROR_PAUSE, self.shared.store.load(self.id)).await
+            {
+                found = again;
+            }
+            events = ended.unwrap_or_default();
+        }
+    }
+
+    fn owns(self, record: &Record) -> bool {
+        record.turn.as_deref() == self.message
+    }
+
+    /// Applies a task's reply, whose message takes the turn unless that would repeat an HTTP call.
+    fn accept(self, record: &mut Record, ticket: &Ticket, answer: &Answer) -> bool {
+        let mut calling = record.due();
+        calling.retain(|it| {
+            !record.address(*it).is_some_and(is_task)
+                && record.attempts_at(*it).until() <= unix_time()
+        });
+        let mut seen = record.attempts_at(ticket.call);
+        seen.serial = ticket.serial;
+        if record.run != ticket.run || !record.apply(seen, Event::Answered(answer.clone())) {
+            return false;
+        }
+        if !record.due().iter().any(|it| calling.contains(it)) {
+            record.turn = self.message.map(str::to_owned);
+        }
+        true
+    }
+
+    /// Applies the events and the deadline. Returns whether the record has changed.
+    fn progress(
+        self,
+        record: &mut Record,
+        events: &[(Attempts, Event)],
+        crowded: &Crowded,
+    ) -> bool {
+        if !self.owns(record) {
+            return false;
+        }
+        let mut is_changed = false;
+        for (seen, event) in events {
+            is_changed |= record.apply(*seen, event.clone());
+        }
+        if record.has_expired() {
+            record.expire();
+            return true;
+        }
+        record.track_pivot(self.token, |record, call| start_of(record, call, crowded)) || is_changed
+    }
+
+    /// Stores a change, and repeats it on the newer record after a conflict.
+    async fn change(
+        self,
+        mut found: Option<Stored>,
+        change: impl Fn(&mut Record) -> bool,
+    ) -> Result<Option<Stored>, Error> {
+        let store = &self.shared.store;
+        while let Some(stored) = &mut found {
+            let trouble = stored.record.trouble.clone();
+            if !change(&mut stored.record) {
+                break;
+            }
+            if let Some(revision) = persist_while_full(|| store.save(self.id, stored)).await? {
+                stored.saved_as(revision);
+                self.log_trouble(&stored.record, &trouble);
+                break;
+            }
+            found = store.load(self.id).await?;
+        }
+        Ok(found)
+    }
+
+    /// Starts the calls whose time has come. Returns the time until the next, or the deadline.
+    fn start_calls(self, record: &Record, due: &[Call], calls: &mut Calls<'a>) -> Duration {
+        let now = unix_time();
+        let mut next = record.expiry().unwrap_or(Duration::MAX);
+        for call in due {
+            let attempts = record.attempts_at(*call);
+            let start = start_of(record, *call, &calls.crowded);
+            if start > now || !record.may_start(self.token, *call) {
+                next = next.min(start);
+            } else if !calls.running.iter().any(|it| it.0.call == *call) {
+                calls.running.push((attempts, self.attempt(record, attempts)));
+            }
+        }
+        next.saturating_sub(now)
+    }
+
+    fn attempt(self, record: &Record, attempts: Attempts) -> BoxFuture<'a, Option<Event>> {
+        let failed = |error| Some(Event::Answered(Answer::Failed(error)));
+        let request = Request::new(self.id, record, attempts.call);
+        match address_of(record, attempts.call) {
+            _ if record.done_by_hand.contains(&attempts.call.1) => {
+                std::future::ready(failed(DONE_BY_HAND.to_owned())).boxed()
+            }
+            Ok(Address::Http(url)) => self.http.call(url, attempts.call.0, request).boxed(),
+            Ok(Address::Task { queue, name }) => {
+                let ticket = Ticket::new(self.id, record, attempts);
+                Box::pin(async move {
+                    let event = match attempts.is_sent {
+                        true => ticket.inquire(&Queue::new(&self.shared.client, &queue)).await,
+                        false => ticket.send(&self.shared.post, &queue, &name, request).await,
+                    };
+                    event.map_or_else(|error| failed(error.to_string()), Some)
+                })
+            }
+            Err(error) => std::future::ready(failed(error)).boxed(),
+        }
+    }
+
+    async fn withdraw_tasks(self, record: &mut Record, due: &[Call]) {
+        for (address, attempts) in record.take_abandoned(due) {
+            if let Ok(Address::Task { queue, .. }) = Address::parse(&address) {
+                let ticket = Ticket::new(self.id, record, attempts);
+                Box::pin(ticket.withdraw(&Queue::new(&self.shared.client, &queue))).await;
+            }
+        }
+    }
+
+    async fn finish(self, stored: &Stored) -> Result<Option<Duration>, Error> {
+        let Shared { store, waiters, has_older_peer, .. } = self.shared;
+        waiters.notify(self.id, &stored.record);
+        if stored.record.stays || has_older_peer.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        Ok(store.archive(self.id, stored).await?.is_none().then_some(Duration::ZERO))
+    }
+
+    fn log_trouble(self, record: &Record, before: &[FailingCall]) {
+        let transaction = self.id;
+        let service = |it: &FailingCall| address_of(record, it.call()).ok().map(|it| it.service());
+        for call in record.trouble.iter().filter(|it| !before.contains(it)) {
+            let service = service(call);
+            let error = &call.error;
+            logging::warn!(transaction, service, error, "service call keeps failing; retrying");
+        }
+        let has_succeeded = |it: &&FailingCall| {
+            record.answers.contains(&(it.operation, it.branch, false))
+                || record.settled.contains(&it.branch)
+        };
+        for service in before.iter().filter(has_succeeded).map(service) {
+            logging::info!(transaction, service, "service call succeeded after retries");
+        }
+    }
+}
+
+impl Calls<'_> {
+    /// Waits until a call ends. A cancelled wait loses no event.
+    async fn next_events(&mut self) -> Vec<(Attempts, Event)> {
+        poll_fn(|context| {
+            let count = self.running.len();
+            let mut events = Vec::new();
+            self.running.retain_mut(|(seen, call)| {
+                match (events.len() < EVENTS_MAX).then(|| call.poll_unpin(context)) {
+                    Some(Poll::Ready(Some(event))) => events.push((*seen, event)),
+                    Some(Poll::Ready(None)) => {
+                        let until = unix_time() + rand::random_range(CROWDED_PAUSE);
+                        self.crowded.insert(seen.call, until);
+                    }
+                    _ => return true,
+                }
+                false
+            });
+            if self.running.len() < count { Poll::Ready(events) } else { Poll::Pending }
+        })
+        .await
+    }
+}
+
+fn start_of(record: &Record, call: Call, crowded: &Crowded) -> Duration {
+    record.attempts_at(call).until().max(crowded.get(&call).copied().unwrap_or_default())
+}
+
+fn address_of(record: &Record, call: Call) -> Result<Address, String> {
+    Address::parse(record.address(call).unwrap_or_default())
+}

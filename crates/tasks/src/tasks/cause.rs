@@ -1,0 +1,111 @@
+//! Finds the failures that are alike.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use althing_work::queue::{Peeked, headline};
+
+use super::describe;
+use super::registry::UNKNOWN_TASK;
+
+const NO_RECORD: &str = "no error is recorded, as after a crash of the worker";
+
+/// Why an attempt has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Cause {
+    /// The name of the task, if the message is one.
+    pub task: Option<String>,
+    /// See [`headline`].
+    pub headline: String,
+    /// What similar failures share: the type of the error, or its text without numbers and names.
+    pub kind: String,
+}
+
+impl Cause {
+    /// Reads the reason of a failure.
+    pub fn new(task: Option<String>, reason: &str) -> Self {
+        let headline = headline(reason);
+        Self { task, kind: kind(&headline), headline }
+    }
+
+    /// Returns the cause of the last failure of a message that has had one.
+    pub fn of(peeked: &Peeked) -> Self {
+        let task = peeked.attempt.as_ref().and_then(|it| it.task.clone());
+        let task = task.or_else(|| Some(describe(&peeked.message.body)?.0));
+        let error = peeked.attempt.as_ref().and_then(|it| it.error.as_deref());
+        Self::new(task, peeked.reason.as_deref().or(error).unwrap_or(NO_RECORD))
+    }
+
+    /// Returns whether a worker has left the message to others, because it lacks the task.
+    pub fn is_unknown_task(&self) -> bool {
+        self.headline.starts_with(UNKNOWN_TASK)
+    }
+
+    /// Groups items by the task and the kind of their cause. The largest group comes first.
+    pub fn group<T>(items: impl IntoIterator<Item = (Self, T)>) -> Vec<(Self, Vec<T>)> {
+        let mut groups = BTreeMap::new();
+        for (cause, item) in items {
+            let key = (cause.task.clone(), cause.kind.clone());
+            groups.entry(key).or_insert((cause, Vec::new())).1.push(item);
+        }
+        let mut groups: Vec<_> = groups.into_values().collect();
+        groups.sort_by_key(|(_, items)| std::cmp::Reverse(items.len()));
+        groups
+    }
+}
+
+/// Prints the task and the headline.
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.task.iter().try_for_each(|task| write!(f, "{task}: "))?;
+        f.write_str(&self.headline)
+    }
+}
+
+fn kind(headline: &str) -> String {
+    let start = headline.split(": ").next().unwrap_or_default();
+    let name = start.rsplit('.').next().unwrap_or_default();
+    // `Error` and `Exception` alone say nothing, so a type has a capital after a small letter.
+    let has_hump = name
+        .as_bytes()
+        .windows(2)
+        .skip(1)
+        .any(|it| it[0].is_ascii_uppercase() && it[1].is_ascii_lowercase());
+    if has_hump && start.chars().all(|it| it.is_ascii_alphabetic() || "._".contains(it)) {
+        return start.to_owned();
+    }
+    let mut masked = Vec::new();
+    let mut is_quoted = false;
+    for word in headline.split_whitespace() {
+        let is_quote = |it: char| "'\"`".contains(it);
+        is_quoted |= word.starts_with(is_quote);
+        let varies =
+            is_quoted || word.contains(|it: char| it.is_ascii_digit() || "/@".contains(it));
+        masked.push(if varies { "#" } else { word });
+        is_quoted &= !word.trim_start_matches(is_quote).contains(is_quote);
+    }
+    masked.dedup();
+    masked.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_are_alike_apart_from_numbers_and_names() {
+        let reasons = [
+            "Error: disk full",
+            "KeyError: 'a'",
+            "order 7001 of 'Ann Lee' does not exist",
+            "Error: no route",
+            "order 9f-c of 'Bo' does not exist",
+            "KeyError: b",
+            "order 2 of c@d does not exist",
+        ];
+        let groups = Cause::group(reasons.iter().map(|it| Cause::new(None, it)).zip(0..));
+        let groups = Vec::from_iter(groups.into_iter().map(|it| it.1));
+        assert_eq!(groups, [&[2, 4, 6][..], &[1, 5], &[0], &[3]]);
+    }
+}

@@ -1,0 +1,91 @@
+//! Tasks that are sent in a transaction of the application.
+//!
+//! They pass through the outbox even if the queue is in the same database. A direct send locks its
+//! group, so an open transaction would hold up every sender and the renewals of all workers.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::time::Duration;
+
+use althing_client::logging;
+use althing_engine_api::backoff::Backoff;
+use althing_engine_api::{Error, ErrorKind};
+use althing_engines::outbox::store_header;
+use althing_macros::compile_once;
+use althing_transaction::outbox::{self, Executor, Outbox};
+use althing_work::queue::Message;
+
+use super::{Sending, Tasks};
+
+/// The intervals at which a worker looks for an outbox that does not exist yet.
+const SEARCH_PAUSE: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
+
+impl Tasks {
+    /// Creates the tables of the [outbox] and the inbox in the engine's database, if they are
+    /// missing. [`Sending::within`] needs them.
+    ///
+    /// # Errors
+    /// The engine is no SQL database, or fails the request.
+    #[compile_once]
+    pub async fn create_outbox(&self) -> Result<(), Error> {
+        let outbox = Outbox::of(&self.client).await?;
+        // Replicas start together, and PostgreSQL fails one of two concurrent creations.
+        let guard = self.client.lock("althing/outbox").acquire().await?;
+        if !outbox.exists().await? {
+            outbox.create_tables().await?;
+        }
+        guard.release().await
+    }
+
+    /// Moves this queue's tasks out of the outbox in the engine's database, until `work` ends.
+    #[doc(hidden)]
+    pub async fn relay_during<T>(self, work: impl Future<Output = T>) -> T {
+        tokio::select! {
+            result = work => result,
+            never = Box::pin(self.relay()) => match never {},
+        }
+    }
+
+    pub(crate) async fn send_within<E: Executor>(
+        &self,
+        transaction: E,
+        mut message: Message,
+    ) -> Result<(), Error> {
+        let store = self.client.url().and_then(store_header);
+        message.headers.extend(store.map(|name| (name, String::new())));
+        outbox::send(transaction, &self.name, message).await
+    }
+
+    #[compile_once]
+    async fn relay(&self) -> Infallible {
+        let Ok(outbox) = Outbox::of(&self.client).await else { return pending().await };
+        let mut backoff = SEARCH_PAUSE;
+        let mut has_warned = false;
+        loop {
+            match outbox.relay_of_queue(&self.client, &self.name).await {
+                Ok(Some(relay)) => return relay.run().await,
+                Ok(None) => {}
+                Err(error) if error.kind() == ErrorKind::Denied && !has_warned => {
+                    logging::warn!(%error, "cannot relay the tasks that transactions send");
+                    has_warned = true;
+                }
+                // The consumer reports an outage.
+                Err(error) => logging::debug!(%error, "cannot open the outbox"),
+            }
+            backoff.pause().await;
+        }
+    }
+}
+
+impl Sending {
+    /// Writes the task into the outbox, so that it is sent only if `transaction` commits.
+    ///
+    /// If the queue is in that database, its workers take the task from there. Otherwise run a
+    /// [relay](althing_transaction::outbox::Relay).
+    ///
+    /// # Errors
+    /// See [`outbox::send`].
+    pub async fn within<E: Executor>(self, transaction: E) -> Result<(), Error> {
+        self.tasks.send_within(transaction, self.message?).await
+    }
+}

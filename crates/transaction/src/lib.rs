@@ -1,0 +1,11 @@
+//! Two-phase commit, the barrier and the outbox: all that runs in an application's own database.
+//!
+//! No subject below this one names a driver.
+//!
+//! This crate is not for direct use, and its items can change in any release. Programs depend on
+//! `althing`, which re-exports it.
+
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+pub mod outbox;
+#[cfg(feature = "transactions")]
+pub mod transaction;

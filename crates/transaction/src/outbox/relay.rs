@@ -1,0 +1,347 @@
+//! The relay, which moves messages from an outbox to their queues.
+//!
+//! A relay reads the oldest rows, sends them in order, and deletes them once the destination has
+//! stored them. When it sends a row, every earlier row of that key is either deleted, and so
+//! stored, or ahead in the same batch. The first copies of a key's messages therefore arrive in
+//! order even if several relays send the same rows. Sharing the keys only avoids duplicates, so it
+//! needs no fencing.
+//!
+//! During a backlog, a relay reads the next batch while it sends one, and uses it only if all of
+//! that one was stored.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use althing_client::observe::Failing;
+use althing_client::{Acquire, Client, Group, Guard, logging};
+use althing_engine_api::backoff::Backoff;
+use althing_engine_api::engine::Wakes;
+use althing_engine_api::queue::BATCH_MESSAGES_MAX;
+use althing_engine_api::{Error, ErrorKind, clock};
+use althing_engines::outbox::{Notifications, Pending, Selection, Share, Table};
+use althing_macros::compile_once;
+use althing_work::queue::telemetry::Series;
+use althing_work::queue::{Message, Queue, QueueGuarantees, check_message};
+use tokio::time::{sleep, timeout};
+
+use super::mark::Mark;
+use super::obstacles::Obstacles;
+
+/// The first pause while the outbox is empty.
+const POLL_FIRST: Duration = Duration::from_millis(2);
+/// The default of the longest such pause, without and with a trigger that notifies.
+const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The first and the longest pause after an error.
+const RETRY_PAUSE: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+/// The interval at which a relay looks for other relays, while it works and while it is idle.
+const SHARE_INTERVAL: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(2));
+/// The rows of one turn of a queue that has failed, and the time after which the turn ends.
+const CAREFUL_TURN: (usize, Duration) = (100, Duration::from_millis(250));
+
+/// Moves messages from an outbox to their queues. [`Outbox::relay`](super::Outbox::relay) creates
+/// it. Any number of relays can serve one outbox, and they share its keys.
+#[derive(Debug)]
+pub struct Relay {
+    table: Table,
+    /// The outbox's database as an engine.
+    source: Client,
+    relays: Group,
+    destination: Client,
+    guarantees: QueueGuarantees,
+    lease: Duration,
+    poll: Option<Duration>,
+    /// The one queue that it serves. The rows of others can be meant for another engine.
+    only: Option<String>,
+}
+
+/// What a relay remembers from one batch to the next.
+struct Progress {
+    /// The pause after the last error. It is zero after a success.
+    retry_pause: Backoff,
+    /// The queues of the last batch, whose gauges are not zero.
+    queues: Vec<String>,
+    obstacles: Obstacles,
+    mark: Mark,
+    failing: Option<Failing>,
+}
+
+type Batch = (Vec<i64>, Vec<Message>);
+
+impl Relay {
+    pub(super) const fn new(
+        table: Table,
+        source: Client,
+        relays: Group,
+        destination: Client,
+        guarantees: QueueGuarantees,
+    ) -> Self {
+        Self {
+            table,
+            source,
+            relays,
+            destination,
+            guarantees,
+            lease: Acquire::LEASE,
+            poll: None,
+            only: None,
+        }
+    }
+
+    pub(super) fn only(self, queue: &str) -> Self {
+        Self { only: Some(queue.to_owned()), ..self }
+    }
+
+    /// Sets how long the keys of a crashed relay wait for another. The default is 10 seconds.
+    #[must_use]
+    pub const fn lease(mut self, lease: Duration) -> Self {
+        self.lease = lease;
+        self
+    }
+
+    /// Sets the longest interval at which it reads an empty outbox. The default is 100 ms, or 2
+    /// seconds while a [trigger](super::Outbox::create_trigger) wakes it.
+    #[must_use]
+    pub const fn poll(mut self, interval: Duration) -> Self {
+        self.poll = Some(interval);
+        self
+    }
+
+    /// Relays until this call is cancelled, which is safe at any time. It logs errors, and retries
+    /// without limit. A row that the destination cannot accept is set aside with the reason.
+    #[compile_once]
+    pub async fn run(&self) -> Infallible {
+        let mut progress = Progress {
+            retry_pause: RETRY_PAUSE,
+            queues: Vec::new(),
+            obstacles: Obstacles::default(),
+            mark: Mark::default(),
+            failing: None,
+        };
+        let can_listen = self.source.guarantees().wakes == Wakes::Told;
+        let notifications = can_listen.then(|| self.table.listen()).flatten();
+        loop {
+            // A relay that fails leaves the group, so that the others take over its keys.
+            let Err(error) = self.serve(&mut progress, notifications.as_ref()).await;
+            logging::warn!(%error, hint = error.next_step(), "cannot relay messages; retrying");
+            progress.failing = Some(Failing::new("cannot relay messages"));
+            progress.retry_pause.pause().await;
+        }
+    }
+
+    /// Leaves the group of relays, so that the others need not wait for the lease. Call it after
+    /// cancelling [`Self::run`].
+    #[compile_once]
+    pub async fn close(self) {
+        self.source.close().await;
+    }
+
+    async fn serve(
+        &self,
+        progress: &mut Progress,
+        notifications: Option<&Notifications>,
+    ) -> Result<Infallible, Error> {
+        let has_trigger = self.table.has_trigger().await?;
+        let membership = self.relays.join("").lease(self.lease).await?;
+        let mut share = self.share(&membership).await?;
+        let mut shared_at = clock::now();
+        let mut pause = POLL_FIRST;
+        let mut report = String::new();
+        let mut ahead = None;
+        loop {
+            let start = clock::now();
+            let is_busy = self.relay_once(share, &mut ahead, progress).await?;
+            // Another relay may reach the destination. The last one stays to say why none does.
+            if let Some(error) = progress.obstacles.outage.take().filter(|_| share.count > 1) {
+                return Err(error);
+            }
+            progress.retry_pause.reset();
+            progress.failing = None;
+            if clock::since(shared_at) > if is_busy { SHARE_INTERVAL.0 } else { SHARE_INTERVAL.1 } {
+                let previous = std::mem::replace(&mut share, self.share(&membership).await?);
+                ahead.take_if(|_| share != previous);
+                shared_at = clock::now();
+            }
+            if progress.obstacles.encode() != report {
+                report = progress.obstacles.encode();
+                membership.set_payload(&report).await?;
+            }
+            if is_busy {
+                progress.mark.expect_rows();
+                pause = POLL_FIRST;
+                continue;
+            }
+            let is_told = has_trigger && notifications.is_some_and(Notifications::are_arriving);
+            let longest =
+                self.poll.unwrap_or(if is_told { POLL_INTERVAL.1 } else { POLL_INTERVAL.0 });
+            pause = if is_told { longest } else { pause.saturating_mul(2).min(longest) };
+            // Each read passes over the rows of the queues that have failed, which can be many.
+            let wait = pause.min(progress.obstacles.due_in()).max(clock::since(start));
+            match notifications {
+                Some(notifications) => {
+                    if timeout(wait, notifications.next()).await.is_ok() {
+                        progress.mark.expect_rows();
+                    }
+                }
+                None => sleep(wait).await,
+            }
+        }
+    }
+
+    /// Relays one batch, and gives each queue that has failed its turn. Returns whether a row went.
+    async fn relay_once(
+        &self,
+        share: Share,
+        ahead: &mut Option<Vec<Pending>>,
+        progress: &mut Progress,
+    ) -> Result<bool, Error> {
+        let Progress { obstacles, queues, mark, .. } = progress;
+        let skipped = obstacles.queues();
+        let selection = match &self.only {
+            None => Selection::Except(&skipped),
+            Some(queue) => {
+                Selection::Only(queue, if skipped.is_empty() { BATCH_MESSAGES_MAX } else { 0 })
+            }
+        };
+        let rows = match ahead.take() {
+            Some(rows) => rows,
+            None if mark.may_skip_read(&self.table).await? => Vec::new(),
+            None => {
+                let start = clock::now();
+                self.table
+                    .oldest(share, selection)
+                    .await
+                    .inspect(|rows| mark.note_read(rows, start))?
+            }
+        };
+        mark.note_rows(&rows);
+        record_ages(&rows, queues, &skipped);
+        let mut is_busy = !rows.is_empty();
+        let is_backlog =
+            rows.len() == BATCH_MESSAGES_MAX && skipped.is_empty() && self.only.is_none();
+        let sending = is_backlog.then(|| rows.iter().map(|it| it.sequence).collect());
+        // A read that fails here is repeated, and reported, with the next batch.
+        let read_ahead =
+            async { self.table.following(share, Selection::Except(&[]), sending?).await.ok()? };
+        let (following, sent) = tokio::join!(read_ahead, self.send_batch(rows, obstacles));
+        sent?;
+        *ahead = following.filter(|rows| !rows.is_empty() && obstacles.queues().is_empty());
+        for queue in obstacles.due_queues() {
+            let rows = self.table.oldest(share, Selection::Only(&queue, CAREFUL_TURN.0)).await?;
+            record_age(&queue, rows.first().map_or(Duration::ZERO, |it| it.age));
+            is_busy |= self.send_each(&queue, rows, obstacles).await?;
+        }
+        Ok(is_busy)
+    }
+
+    async fn send_batch(&self, rows: Vec<Pending>, obstacles: &mut Obstacles) -> Result<(), Error> {
+        let mut relayed = Vec::new();
+        for (queue, (mut sequences, messages)) in self.sort_out(rows).await? {
+            if let Err(error) = Queue::new(&self.destination, &queue).send_all(messages).await {
+                obstacles.record_failure(&queue, &error);
+                sequences = error.stored().iter().map(|it| sequences[*it]).collect();
+            }
+            record_relayed(&queue, &sequences);
+            relayed.append(&mut sequences);
+        }
+        self.table.delete(&relayed).await
+    }
+
+    async fn share(&self, membership: &Guard) -> Result<Share, Error> {
+        let members = self.relays.members().await?;
+        let own = (0..).zip(&members).find(|(_, member)| member.token == membership.token());
+        let (index, _) =
+            own.ok_or_else(|| Error::new(ErrorKind::Lost, "the relay's lease has expired"))?;
+        Ok(Share { index, count: members.len().try_into().unwrap_or(u32::MAX) })
+    }
+
+    /// Sets invalid rows aside, and returns the numbers and messages of the others by queue.
+    async fn sort_out(&self, rows: Vec<Pending>) -> Result<BTreeMap<String, Batch>, Error> {
+        let mut batches: BTreeMap<String, Batch> = BTreeMap::new();
+        for Pending { sequence, content, .. } in rows {
+            match content {
+                Ok((queue, message)) => match check_message(&self.guarantees, &message) {
+                    Ok(()) => {
+                        let (sequences, messages) = batches.entry(queue).or_default();
+                        sequences.push(sequence);
+                        messages.push(message);
+                    }
+                    Err(error) => self.set_aside(&queue, sequence, &error).await?,
+                },
+                Err(error) => self.set_aside("", sequence, &error).await?,
+            }
+        }
+        Ok(batches)
+    }
+
+    /// Sends rows one at a time, up to the first that fails. Returns whether a row went.
+    async fn send_each(
+        &self,
+        queue: &str,
+        rows: Vec<Pending>,
+        obstacles: &mut Obstacles,
+    ) -> Result<bool, Error> {
+        let mut handled = rows.len();
+        let start = clock::now();
+        let (sequences, messages) = self.sort_out(rows).await?.remove(queue).unwrap_or_default();
+        handled -= sequences.len();
+        let mut stored = Vec::new();
+        let mut failure = None;
+        for (sequence, message) in sequences.into_iter().zip(messages) {
+            match Queue::new(&self.destination, queue).send(message).await {
+                Ok(_) => stored.push(sequence),
+                Err(error) if is_refusal(&error) => self.set_aside(queue, sequence, &error).await?,
+                Err(error) => failure = Some(error),
+            }
+            handled += usize::from(failure.is_none());
+            if failure.is_some() || clock::since(start) > CAREFUL_TURN.1 {
+                break;
+            }
+        }
+        record_relayed(queue, &stored);
+        self.table.delete(&stored).await?;
+        if handled > 0 || failure.is_none() {
+            obstacles.record_success(queue, handled);
+        }
+        failure.inspect(|error| obstacles.record_failure(queue, error));
+        Ok(handled > 0)
+    }
+
+    async fn set_aside(&self, queue: &str, sequence: i64, error: &Error) -> Result<(), Error> {
+        self.table.set_aside(sequence, error.message()).await?;
+        logging::warn!(queue, seq = sequence, %error, "a row of the outbox is set aside");
+        series(queue).count("messaging.althing.outbox.refused", 1);
+        Ok(())
+    }
+}
+
+/// Returns whether sending the same message again cannot succeed.
+const fn is_refusal(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Input | ErrorKind::Unsupported)
+}
+
+const fn series(queue: &str) -> Series<'_> {
+    Series { queue, group: None, operation: None, error: None }
+}
+
+fn record_relayed(queue: &str, sequences: &[i64]) {
+    if !sequences.is_empty() {
+        series(queue).count("messaging.althing.outbox.relayed", sequences.len() as u64);
+    }
+}
+
+/// Sets the gauges of the queues in `rows`, and resets those of the previous `queues`, unless they
+/// were `skipped`.
+fn record_ages(rows: &[Pending], queues: &mut Vec<String>, skipped: &[&str]) {
+    let previous = queues.iter().map(String::as_str).filter(|it| !skipped.contains(it));
+    let mut ages: BTreeMap<_, _> = previous.map(|it| (it, Duration::ZERO)).collect();
+    for row in rows.iter().rev() {
+        ages.extend(row.content.iter().map(|(queue, _)| (queue.as_str(), row.age)));
+    }
+    ages.iter().for_each(|(queue, age)| record_age(queue, *age));
+    *queues = ages.into_iter().filter(|it| !it.1.is_zero()).map(|it| it.0.to_owned()).collect();
+}
+
+fn record_age(queue: &str, age: Duration) {
+    series(queue).set("messaging.althing.outbox.oldest.age", age.as_secs_f64());
+}

@@ -1,0 +1,82 @@
+//! Ties the name of a database to that database.
+//!
+//! Another one under the same name lacks the markers of its commits, so a sweep would roll their
+//! other branches back. The log therefore stores a random token for each name, and the database has
+//! a lasting marker with it.
+
+use std::collections::BTreeMap;
+
+use althing_client::logging;
+use althing_engine_api::sync::Mutex;
+use althing_engine_api::{Error, ErrorKind};
+
+use super::connection::StatementError;
+use super::database::Resolver;
+use super::log::DecisionLog;
+
+pub(super) struct Bindings {
+    /// Retries use the same one, so that they add no further markers.
+    token: String,
+    /// Whether the last attempt to bind a name has succeeded.
+    attempts: Mutex<BTreeMap<String, bool>>,
+}
+
+impl Bindings {
+    pub(super) fn new() -> Self {
+        Self { token: format!("{:016x}", rand::random::<u64>()), attempts: Mutex::default() }
+    }
+
+    /// Ties the name to this database, which is safe only while no branch is in doubt. A failure
+    /// stops nothing, because a standby takes part too.
+    pub(super) async fn ensure(&self, log: &dyn DecisionLog, database: &dyn Resolver) {
+        let name = database.name();
+        if self.attempts.lock().get(name) == Some(&true) {
+            return;
+        }
+        let result = bind(log, database, &self.token).await;
+        let before = self.attempts.lock().insert(name.to_owned(), result.is_ok());
+        if let (Err(error), None) = (result, before) {
+            logging::warn!(%error, "cannot tie the name `{name}` to its database; sweeps retry");
+        }
+    }
+}
+
+/// Fails if the log knows another database under this name.
+pub(super) async fn check(log: &dyn DecisionLog, database: &dyn Resolver) -> Result<(), Error> {
+    if is_bound_one(log, database).await? != Some(false) {
+        return Ok(());
+    }
+    let name = database.name();
+    let message = format!("the decision log knows another database under the name `{name}`");
+    Err(Error::new(ErrorKind::Input, message)
+        .with_hint("check its URL; a new database needs a new name"))
+}
+
+/// Returns `None` if the name is not bound.
+async fn is_bound_one(
+    log: &dyn DecisionLog,
+    database: &dyn Resolver,
+) -> Result<Option<bool>, Error> {
+    let Some(token) = log.binding(database.name()).await? else { return Ok(None) };
+    let found = database.has_lasting_marker(&marker(log, database, &token)).await;
+    found.map(Some).map_err(|error| unusable(database, &error))
+}
+
+async fn bind(log: &dyn DecisionLog, database: &dyn Resolver, token: &str) -> Result<(), Error> {
+    if is_bound_one(log, database).await?.is_some_and(|is_it| is_it || log.is_shared()) {
+        return Ok(());
+    }
+    let added = database.add_lasting_marker(&marker(log, database, token)).await;
+    added.map_err(|error| unusable(database, &error))?;
+    log.bind(database.name(), token).await
+}
+
+fn marker(log: &dyn DecisionLog, database: &dyn Resolver, token: &str) -> String {
+    // The token comes from storage, and goes into a statement.
+    let token = token.replace(|it: char| !it.is_ascii_hexdigit(), "");
+    format!("log:{:016x}:{token}{}", log.log_id(), database.name())
+}
+
+fn unusable(database: &dyn Resolver, error: &StatementError) -> Error {
+    Error::new(ErrorKind::Unreachable, format!("cannot use {}: {error}", database.name()))
+}

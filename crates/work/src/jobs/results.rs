@@ -1,0 +1,232 @@
+//! Reads the results of a job, a page at a time.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use althing_engine_api::backoff::Backoff;
+use althing_engine_api::{Error, ErrorKind};
+use althing_macros::compile_once;
+use futures_util::stream::try_unfold;
+use serde::de::DeserializeOwned;
+
+use super::record::Store;
+use super::task::index_of;
+use super::{Finished, Phase, Results, Status};
+use crate::queue::engine::{BATCH_MESSAGES_MAX, Listing};
+use crate::queue::retry::persist;
+use crate::queue::{Queue, Record};
+
+/// The first and the longest pause while no result is new.
+const POLL_INTERVAL: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
+
+/// Which results a stream yields, and in which order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reading {
+    AsTheyCome,
+    InOrder,
+    SoFar,
+    Failed,
+}
+
+pub(super) fn stream<I, O>(store: Store, reading: Reading) -> Results<I, O>
+where
+    I: DeserializeOwned + Send + 'static,
+    O: DeserializeOwned + Send + 'static,
+{
+    let is_final = matches!(reading, Reading::SoFar | Reading::Failed);
+    let reader = Reader {
+        store,
+        reading,
+        id: None,
+        partitions: Vec::new(),
+        next_index: 0,
+        is_final,
+        finished: None,
+    };
+    Box::pin(try_unfold(reader, |mut reader| async move {
+        let finished = reader.next().await?.map(Finished::decode).transpose()?;
+        Ok(finished.map(|finished| (finished, reader)))
+    }))
+}
+
+struct Reader {
+    store: Store,
+    reading: Reading,
+    /// The ID of the job, once it exists.
+    id: Option<u32>,
+    partitions: Vec<Partition>,
+    /// The number of yielded records. It is the index that is due in the order of inputs.
+    next_index: u64,
+    /// Whether a missing result is skipped instead of awaited. It was cancelled or has expired.
+    is_final: bool,
+    /// The state in which the job was found finished.
+    finished: Option<Status>,
+}
+
+struct Partition {
+    queue: Queue,
+    /// The cursor of the last yielded record.
+    cursor: u64,
+    /// Records that were read ahead, by cursor.
+    ahead: BTreeMap<u64, Record>,
+    /// Whether a final read has found nothing more.
+    is_exhausted: bool,
+}
+
+impl Reader {
+    async fn next(&mut self) -> Result<Option<Record>, Error> {
+        // Directly after a result, a further one is more likely than the end.
+        let mut backoff = POLL_INTERVAL;
+        let mut may_have_ended = self.next_index == 0;
+        if self.id.is_none() && self.is_final {
+            self.store.require().await?;
+            self.refresh().await?;
+        }
+        loop {
+            if self.is_final {
+                let record = self.next_final().await?;
+                self.next_index += u64::from(record.is_some());
+                if record.is_none() {
+                    self.require_not_deleted().await?;
+                    self.end()?;
+                }
+                return Ok(record);
+            }
+            if let Some(record) = self.take_due() {
+                return Ok(Some(record));
+            }
+            let mut has_new = false;
+            for partition in &mut self.partitions {
+                has_new |= partition.read(self.reading).await?;
+            }
+            if !has_new {
+                if std::mem::replace(&mut may_have_ended, true) {
+                    self.refresh().await?;
+                }
+                if !self.is_final {
+                    backoff.pause().await;
+                }
+            }
+        }
+    }
+
+    /// Finds the job, and checks whether it has stopped.
+    #[compile_once]
+    async fn refresh(&mut self) -> Result<(), Error> {
+        let record = self.store.read().await?.filter(|it| self.id.is_none_or(|id| id == it.id));
+        let status = match &record {
+            Some(record) => Some(self.store.status_of(record).await?),
+            None => None,
+        };
+        let is_deleted = status.is_none() && self.id.is_some();
+        let has_stopped = is_deleted || status.as_ref().is_some_and(|it| it.phase.has_stopped());
+        self.finished = status.filter(|it| it.phase == Phase::Finished);
+        if let Some(record) = record.filter(|_| self.id.is_none()) {
+            let new =
+                |queue| Partition { queue, cursor: 0, ahead: BTreeMap::new(), is_exhausted: false };
+            self.partitions = self.store.queues(&record).into_iter().map(new).collect();
+            self.id = Some(record.id);
+        }
+        if has_stopped {
+            self.is_final = true;
+            // A gap in front of these may have closed since they were read.
+            self.partitions.iter_mut().for_each(|partition| partition.ahead.clear());
+        }
+        Ok(())
+    }
+
+    /// A deletion takes the unread results with it, and another job can have the name by now.
+    async fn require_not_deleted(&self) -> Result<(), Error> {
+        let has_all = self.finished.as_ref().is_some_and(|it| it.total == Some(self.next_index));
+        if has_all || self.store.read().await?.map(|it| it.id) == self.id {
+            return Ok(());
+        }
+        let name = self.store.name();
+        let message = format!("the job `{name}` was deleted while its results were read");
+        Err(Error::new(ErrorKind::Aborted, message).with_hint("give each run its own name"))
+    }
+
+    /// Fails if a stream of all results of a finished job has not had one for each input.
+    fn end(&self) -> Result<(), Error> {
+        let is_whole = matches!(self.reading, Reading::AsTheyCome | Reading::InOrder);
+        let Some(status) = self.finished.as_ref().filter(|_| is_whole) else { return Ok(()) };
+        let name = &status.name;
+        let total = status.total.unwrap_or(0);
+        let fault = match (status.missing(), total.saturating_sub(self.next_index)) {
+            (0, 0) if status.done + status.failed == total => return Ok(()),
+            (0, 0) => "has more results than inputs".to_owned(),
+            (0, expired) => format!("has run, but {expired} of its {total} results have expired"),
+            (missing, _) => format!(
+                "has no result for {missing} of its {total} inputs: their tasks were purged or lost"
+            ),
+        };
+        Err(Error::new(ErrorKind::Aborted, format!("the job `{name}` {fault}"))
+            .with_hint("delete the job, and submit it again"))
+    }
+
+    fn take_due(&mut self) -> Option<Record> {
+        let is_due = |record: &Record| {
+            self.reading == Reading::AsTheyCome || index_of(&record.message) == self.next_index
+        };
+        let partition = self.partitions.iter_mut().find(|it| it.first().is_some_and(is_due))?;
+        self.next_index += 1;
+        partition.pop()
+    }
+
+    /// Merges the partitions by index.
+    async fn next_final(&mut self) -> Result<Option<Record>, Error> {
+        for partition in &mut self.partitions {
+            if partition.ahead.is_empty() && !partition.is_exhausted {
+                partition.is_exhausted = !partition.read(self.reading).await?;
+            }
+        }
+        let waiting = self.partitions.iter_mut().filter(|it| it.first().is_some());
+        let first = waiting.min_by_key(|it| it.first().map(|record| index_of(&record.message)));
+        Ok(first.and_then(Partition::pop))
+    }
+}
+
+impl Partition {
+    fn first(&self) -> Option<&Record> {
+        self.ahead.values().next()
+    }
+
+    fn pop(&mut self) -> Option<Record> {
+        let (cursor, record) = self.ahead.pop_first()?;
+        self.cursor = cursor;
+        Some(record)
+    }
+
+    /// Reads the records between the cursor and those read ahead. Returns whether any is new.
+    async fn read(&mut self, reading: Reading) -> Result<bool, Error> {
+        let listing = match reading {
+            Reading::AsTheyCome => Listing::ResultsByCompletion,
+            Reading::InOrder | Reading::SoFar => Listing::ResultsByPosition,
+            Reading::Failed => Listing::Dead,
+        };
+        let end = self.ahead.keys().next().copied().unwrap_or(u64::MAX);
+        let limit = (end - self.cursor - 1).min(BATCH_MESSAGES_MAX as u64) as usize;
+        if limit == 0 {
+            return Ok(false);
+        }
+        // Behind a slow task, only that one is of use. This bounds what is read ahead.
+        let is_blocked = !self.ahead.is_empty();
+        if is_blocked
+            && self.list(listing, 1).await?.first().is_none_or(|it| it.cursor != self.cursor + 1)
+        {
+            return Ok(false);
+        }
+        let page = self.list(listing, limit).await?;
+        let before = self.ahead.len();
+        self.ahead.extend(page.into_iter().filter(|it| it.cursor < end).map(|it| (it.cursor, it)));
+        while self.ahead.len() > 2 * BATCH_MESSAGES_MAX {
+            self.ahead.pop_last();
+        }
+        Ok(is_blocked || self.ahead.len() > before)
+    }
+
+    #[compile_once]
+    async fn list(&self, listing: Listing, limit: usize) -> Result<Vec<Record>, Error> {
+        persist(|| self.queue.list(listing, self.cursor, limit)).await
+    }
+}

@@ -1,0 +1,544 @@
+//! Jobs as a source of the [worker](crate::work).
+//!
+//! It waits until the job exists, and the one before it has succeeded. It offers no task while the
+//! job drains after a halt, and ends once a task is handed back. It interrupts the running tasks if
+//! the job has stopped, is halted or is replaced.
+
+use std::collections::BTreeSet;
+use std::marker::PhantomData;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_client::Guard;
+use althing_engine_api::backoff::Backoff;
+use althing_engine_api::{Error, ErrorKind};
+use althing_macros::compile_once;
+use althing_ring::Ring;
+use futures_util::StreamExt as _;
+use futures_util::future::{BoxFuture, OptionFuture};
+use futures_util::stream::{BoxStream, try_unfold};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::time::{sleep, timeout};
+
+use super::record::{Control, Record, Store};
+use super::task::{Next, decode, index_of};
+use super::{Crashes, Failed, Slots, Task};
+use crate::queue::retry::{Denials, persist};
+use crate::queue::{Consumer, Delivery, Settled};
+use crate::work::roster::{Membership, Source};
+use crate::work::{self, Ending, Finish, Interrupt, Limits, Run, spawned};
+
+/// The number of workers that a task may kill before it fails.
+const ATTEMPTS_MAX: u32 = 3;
+/// What the engine allows a worker that counts by itself.
+const UNCOUNTED_ATTEMPTS_MAX: u32 = 1_000_000;
+/// The first and the longest interval at which a worker reads the state of its job.
+const CHECK_INTERVAL: (Duration, Duration) =
+    (Duration::from_millis(20), Duration::from_millis(500));
+/// The longest such interval for a job that can halt.
+const HALT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a worker waits for a task of one partition before it tries the next.
+const PARTITION_WAIT: Duration = Duration::from_millis(30);
+/// How long a worker keeps all slots for a task that must run alone, which another may have taken.
+const RESERVATION: Duration = Duration::from_secs(2);
+/// How many earlier jobs a waiting worker checks for a failure.
+const CHAIN_MAX: usize = 16;
+/// How long the results of short tasks gather, so that they share one sync of the engine.
+const LINGER: Duration = Duration::from_millis(20);
+/// A larger result keeps its slot until it is stored, which bounds the memory of a worker.
+const DETACHED_BYTES_MAX: usize = 16 << 10;
+
+/// The settings of a worker. [`Job::worker`](super::Job::worker) creates it.
+#[derive(Debug)]
+#[must_use = "call `run` to start it"]
+pub struct Worker<I, O> {
+    store: Store,
+    worker: work::Worker,
+    id: Option<u32>,
+    gate: Option<Arc<dyn Gate>>,
+    crashes: Option<Arc<Crashes>>,
+    types: PhantomData<fn(I) -> O>,
+}
+
+/// Holds a worker back although it has a free slot.
+#[doc(hidden)]
+pub trait Gate: std::fmt::Debug + Send + Sync {
+    /// Resolves when the worker may claim one task, which holds the permit while it runs.
+    fn pass(&self) -> BoxFuture<'_, OwnedSemaphorePermit>;
+}
+
+impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker<I, O> {
+    pub(super) fn new(store: Store) -> Self {
+        let worker = work::Worker::new(1).grace(Duration::ZERO);
+        Self { store, worker, id: None, gate: None, crashes: None, types: PhantomData }
+    }
+
+    /// Takes the slots, the name, the stop and its times from `worker`, which others can share.
+    pub fn on(self, worker: work::Worker) -> Self {
+        Self { worker, ..self }
+    }
+
+    /// Sets how many tasks run at the same time: a number, or shared [`Slots`].
+    pub fn slots(mut self, slots: impl Into<Slots>) -> Self {
+        self.worker.slots = slots.into();
+        self
+    }
+
+    /// Sets the name by which sticky keys choose a machine. The default is the host name.
+    pub fn machine(self, name: impl Into<String>) -> Self {
+        Self { worker: self.worker.machine(&name.into()), ..self }
+    }
+
+    /// Works only for the job with this [`Status::id`](super::Status::id), not for its successor.
+    pub fn only(self, id: u32) -> Self {
+        Self { id: Some(id), ..self }
+    }
+
+    /// Claims a task only after `gate` has let it pass.
+    #[doc(hidden)]
+    pub fn gate(self, gate: Arc<dyn Gate>) -> Self {
+        Self { gate: Some(gate), ..self }
+    }
+
+    /// Fails a task only for the `crashes` that it reports, and never for lost leases.
+    #[doc(hidden)]
+    pub fn counting(self, crashes: Option<Arc<Crashes>>) -> Self {
+        Self { crashes, ..self }
+    }
+
+    /// Sets how long tasks may clean up after [`Task::stopping`] before they are cancelled. The
+    /// default is zero. The time never lasts beyond the lease.
+    pub fn grace(self, grace: Duration) -> Self {
+        Self { worker: self.worker.cleanup(grace), ..self }
+    }
+
+    /// Waits until the job exists, and runs its tasks until it has stopped.
+    ///
+    /// Each task is a tokio task, which is cancelled if its lease is lost. It must not block the
+    /// runtime, which renews the leases: use `spawn_blocking`. A panic fails the task.
+    ///
+    /// # Errors
+    /// The job that must come first has failed, or a task was [handed back](Failed::hand_back). See
+    /// also [`Job`](super::Job).
+    pub async fn run<F>(
+        self,
+        handler: impl Fn(Task<I>) -> F + Send + Sync + 'static,
+    ) -> Result<(), Error>
+    where
+        F: Future<Output = Result<O, Failed<O>>> + Send + 'static,
+    {
+        self.run_until(std::future::pending(), handler).await
+    }
+
+    /// Like [`Worker::run`]. When `stop` resolves, it cancels the running tasks and hands them
+    /// back, so that other workers start them immediately.
+    ///
+    /// # Errors
+    /// See [`Worker::run`].
+    pub async fn run_until<F>(
+        self,
+        stop: impl Future<Output = ()>,
+        handler: impl Fn(Task<I>) -> F + Send + Sync + 'static,
+    ) -> Result<(), Error>
+    where
+        F: Future<Output = Result<O, Failed<O>>> + Send + 'static,
+    {
+        self.listed_during(pin!(self.work(stop, handler))).await
+    }
+
+    /// Keeps this worker in the roster until `work` ends.
+    #[doc(hidden)]
+    pub async fn listed_during<T>(&self, work: impl Future<Output = T>) -> T {
+        Membership::for_jobs(&self.worker, &self.store.client, None).during(work).await
+    }
+
+    async fn work<F>(
+        &self,
+        stop: impl Future<Output = ()>,
+        handler: impl Fn(Task<I>) -> F + Send + Sync + 'static,
+    ) -> Result<(), Error>
+    where
+        F: Future<Output = Result<O, Failed<O>>> + Send + 'static,
+    {
+        let mut stop = pin!(stop);
+        let source = tokio::select! {
+            source = self.begin() => source?,
+            () = &mut stop => None,
+            () = self.worker.slots.draining() => None,
+        };
+        let Some(source) = source else { return Ok(()) };
+        let Shared { run, store, .. } = &*source.job;
+        let handler = Arc::new(handler);
+        let start = |offer| spawned(source.job.clone().run_task(offer, handler.clone()));
+        let mut is_stopping = false;
+        let stop = async {
+            tokio::select! {
+                () = stop => {}
+                () = self.worker.stopping() => {}
+                () = run.interrupted() => {}
+            }
+            is_stopping = true;
+        };
+        let result = {
+            let mut serving = pin!(run.serve(&store.client, stop, source.offers(), start));
+            tokio::select! {
+                result = &mut serving => result,
+                result = source.follow() => {
+                    run.interrupt();
+                    result.and(serving.await)
+                }
+            }
+        };
+        let refusal = source.job.refusal.borrow().clone().filter(|_| !is_stopping);
+        futures_util::future::join_all(source.consumers.into_iter().map(Consumer::close)).await;
+        result?;
+        refusal.map_or(Ok(()), |reason| Err(Error::new(ErrorKind::Unsupported, reason)))
+    }
+
+    /// Waits for the job and for the one before it. Returns `None` if there is nothing to do.
+    async fn begin(&self) -> Result<Option<JobSource>, Error> {
+        let mut backoff = Backoff::new(CHECK_INTERVAL.0 / 4, CHECK_INTERVAL.1);
+        let record = loop {
+            match self.store.read().await? {
+                found if self.id.is_some() && self.id != found.as_ref().map(|it| it.id) => {
+                    return Ok(None);
+                }
+                Some(found) => match self.store.check(found.id).await? {
+                    Some((_, status)) if status.phase.has_stopped() => return Ok(None),
+                    Some((record, _))
+                        if may_start(&self.store, record.settings.after.clone()).await? =>
+                    {
+                        break record;
+                    }
+                    _ => {}
+                },
+                None => {}
+            }
+            backoff.pause().await;
+        };
+        let crashes = self.crashes.clone();
+        let attempts = if crashes.is_some() { UNCOUNTED_ATTEMPTS_MAX } else { ATTEMPTS_MAX };
+        let mut consumers = Vec::new();
+        for queue in self.store.queues(&record) {
+            let builder = queue.consumer().lease(record.settings.lease).attempts(attempts);
+            let builder = builder.retention(record.settings.retention).for_job(LINGER);
+            consumers.push(persist(|| builder.clone().start()).await?);
+        }
+        let owned = watch::Sender::new(if consumers.len() == 1 { vec![0] } else { Vec::new() });
+        let control = watch::Sender::new((record.revision, record.control));
+        let store = self.store.clone();
+        let listed = Source { id: Some(record.id), ..Source::new("job", store.name().to_owned()) };
+        let run = Run::new(&self.worker, listed);
+        let refusal = watch::Sender::new(None);
+        let job = Arc::new(Shared { store, record, control, refusal, run, crashes });
+        Ok(Some(JobSource { job, consumers, owned, gate: self.gate.clone() }))
+    }
+}
+
+/// Returns whether the job that must come first has succeeded. Fails if it no longer can.
+#[compile_once]
+pub(super) async fn may_start(store: &Store, mut earlier: Option<String>) -> Result<bool, Error> {
+    for depth in 0..CHAIN_MAX {
+        let Some(name) = earlier else { return Ok(depth == 0) };
+        earlier = match store.sibling(&name).status().await? {
+            Some(status) if status.has_succeeded() => return Ok(depth == 0),
+            // A job that has not started may itself wait for one that has failed.
+            Some(status) if !status.phase.has_stopped() => {
+                status.after.filter(|_| status.done + status.failed + status.running == 0)
+            }
+            None if depth > 0 => None,
+            _ => {
+                let waiting = store.name();
+                let message =
+                    format!("`{waiting}` waits for the job `{name}`, which has not succeeded");
+                return Err(Error::new(ErrorKind::Aborted, message)
+                    .with_hint("retry or submit that job first"));
+            }
+        };
+    }
+    Ok(false)
+}
+
+/// A task, the slots that it needs, and the gate's permit.
+type Offer = (Delivery, OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
+
+/// A worker's work on one job.
+struct JobSource {
+    job: Arc<Shared>,
+    /// One for each partition.
+    consumers: Vec<Consumer>,
+    /// The partitions that belong to this machine.
+    owned: watch::Sender<Vec<usize>>,
+    gate: Option<Arc<dyn Gate>>,
+}
+
+/// What the source shares with its tasks.
+struct Shared {
+    store: Store,
+    record: Record,
+    /// The newest known revision of the record, and its control.
+    control: watch::Sender<(u64, Control)>,
+    /// Why a task was handed back.
+    refusal: watch::Sender<Option<String>>,
+    run: Arc<Run>,
+    crashes: Option<Arc<Crashes>>,
+}
+
+impl JobSource {
+    /// Follows the state of the job and its machines. Returns when the work is over.
+    #[compile_once]
+    async fn follow(&self) -> Result<(), Error> {
+        let mut denials = Denials::default();
+        while denials.outlast(self.watch(&self.job.run.worker.machine).await).await?.is_none() {}
+        Ok(())
+    }
+
+    async fn watch(&self, machine: &str) -> Result<(), Error> {
+        let Shared { store, record: first, control, .. } = &*self.job;
+        let mut backoff = Backoff::new(CHECK_INTERVAL.0, CHECK_INTERVAL.1);
+        let mut membership = None;
+        let mut previous = None;
+        loop {
+            // This also sees the failures that no worker stores, and those before the last input.
+            let Some((record, status)) = store.check(first.id).await? else {
+                return Ok(());
+            };
+            self.job.observe(&record);
+            let mut changes = control.subscribe();
+            if status.phase.has_stopped() || record.control == Control::Halted {
+                return Ok(());
+            }
+            if record.partitions > 1 {
+                self.share_partitions(machine, &mut membership).await?;
+            }
+            // The end is near if nothing is open and tasks still finish.
+            if status.open == 0 && previous.as_ref() != Some(&status) {
+                backoff.reset();
+            }
+            previous = Some(status);
+            let longest = record.settings.halt.map_or(Duration::MAX, |_| HALT_CHECK_INTERVAL);
+            let _ = timeout(backoff.next_pause().min(longest), changes.changed()).await;
+        }
+    }
+
+    /// Assigns the partitions to the live machines by consistent hashing.
+    async fn share_partitions(
+        &self,
+        machine: &str,
+        membership: &mut Option<Guard>,
+    ) -> Result<(), Error> {
+        let workers = self.job.store.workers();
+        let lease = self.job.record.settings.lease;
+        let mut members = persist(|| workers.members()).await?;
+        if membership.as_ref().is_none_or(|own| members.iter().all(|it| it.token != own.token())) {
+            *membership = Some(persist(|| workers.join(machine).lease(lease).into_future()).await?);
+            members = persist(|| workers.members()).await?;
+        }
+        let names = members.iter().map(|it| String::from_utf8_lossy(&it.payload).into_owned());
+        let names: BTreeSet<String> = names.chain([machine.to_owned()]).collect();
+        let invalid =
+            |error| Error::new(ErrorKind::Input, format!("invalid machine names: {error}"));
+        let ring = Ring::new(names).map_err(invalid)?;
+        let is_ours = |it: &usize| ring.owner(it.to_string()).is_some_and(|owner| owner == machine);
+        self.owned.send_replace((0..self.consumers.len()).filter(is_ours).collect());
+        Ok(())
+    }
+
+    /// Offers tasks until one is handed back.
+    fn offers(&self) -> BoxStream<'_, Result<Offer, Error>> {
+        let next = move |mut partition| async move {
+            self.next_offer(&mut partition).await.map(|offer| Some((offer, partition)))
+        };
+        let mut refusal = self.job.refusal.subscribe();
+        let refused = async move { drop(refusal.wait_for(Option::is_some).await) };
+        try_unfold(0, next).take_until(refused).boxed()
+    }
+
+    /// Waits for a task and its slots.
+    ///
+    /// A crash costs every running task an attempt. A task on its last attempt therefore runs
+    /// alone, so that only an input that kills workers fails for it.
+    async fn next_offer(&self, partition: &mut usize) -> Result<Offer, Error> {
+        let slots = &self.job.run.worker.slots;
+        let mut control = self.job.control.subscribe();
+        let mut denials = Denials::default();
+        let mut wanted = 1;
+        // The gate decides by the task that has freed the slot.
+        slots.free().await;
+        let passed = OptionFuture::from(self.gate.as_ref().map(|gate| gate.pass())).await;
+        loop {
+            // The sender outlives this call.
+            let _ = control.wait_for(|(_, control)| *control == Control::Open).await;
+            // Waiting for a task without a slot lets other jobs use it. All slots stay reserved for
+            // a while, or another job would take them before the task that needs them returns.
+            let reserved = Some(slots.acquire(wanted).await).filter(|_| wanted > 1);
+            let limit = if reserved.is_some() { RESERVATION } else { Duration::MAX };
+            let Ok(delivery) = timeout(limit, self.receive(partition)).await else {
+                wanted = 1;
+                continue;
+            };
+            let Some(mut delivery) = denials.outlast(delivery).await? else { continue };
+            delivery.release_on_drop();
+            wanted = if self.job.is_last_attempt(&delivery) { slots.count } else { 1 };
+            let permit = match reserved {
+                Some(mut all) => all.split(wanted as usize),
+                None => slots.take(wanted).await,
+            };
+            match permit.filter(|_| control.borrow().1 == Control::Open) {
+                Some(permit) => return Ok((delivery, permit, passed)),
+                // After an error the task returns with its lease.
+                None => drop(delivery.release().await),
+            }
+        }
+    }
+
+    /// Waits for a task of an owned partition. It stays with one partition while that has tasks.
+    async fn receive(&self, turn: &mut usize) -> Result<Delivery, Error> {
+        if let [only] = &self.consumers[..] {
+            return only.receive().await;
+        }
+        let mut wait = PARTITION_WAIT;
+        loop {
+            let owned = self.owned.borrow().clone();
+            // A claim can return after its partition's turn has ended.
+            let buffered = owned.iter().position(|it| self.consumers[*it].has_buffered());
+            *turn = buffered.unwrap_or(*turn);
+            let partition = owned.get(*turn % owned.len().max(1)).copied();
+            let Some(partition) = partition else {
+                sleep(PARTITION_WAIT).await;
+                continue;
+            };
+            if let Ok(delivery) = timeout(wait, self.consumers[partition].receive()).await {
+                return delivery;
+            }
+            *turn += 1;
+            // The claims of a distant engine can take longer than the first wait.
+            if turn.is_multiple_of(owned.len()) {
+                wait = (wait * 2).min(CHECK_INTERVAL.1);
+            }
+        }
+    }
+}
+
+impl Shared {
+    /// Publishes the control of `record`, unless a newer one is known.
+    fn observe(&self, record: &Record) {
+        self.control.send_if_modified(|(revision, control)| {
+            let is_changed = record.revision > *revision && record.control != *control;
+            if record.revision > *revision {
+                (*revision, *control) = (record.revision, record.control);
+            }
+            is_changed
+        });
+    }
+
+    async fn run_task<I, O, F>(
+        self: Arc<Self>,
+        (delivery, _slots, _passed): Offer,
+        handler: Arc<impl Fn(Task<I>) -> F>,
+    ) -> Result<(), Error>
+    where
+        I: DeserializeOwned,
+        O: Serialize,
+        F: Future<Output = Result<O, Failed<O>>>,
+    {
+        let interrupt = Interrupt::default();
+        let work = async {
+            let task = Task {
+                input: decode("input", delivery.body())?,
+                index: index_of(delivery.message()),
+                attempt: delivery.attempt(),
+                token: delivery.token(),
+                is_stopping: self.run.is_interrupted.subscribe(),
+                interrupt: interrupt.clone(),
+            };
+            handler(task).await
+        };
+        let limits = Limits { lost: delivery.lease_lost(), deadline: None };
+        let result = match self.run.supervise(limits, &interrupt, delivery.span(), work).await {
+            Finish::Returned(result) => result,
+            Finish::Panicked(message) => Err(format!("the task panicked: {message}").into()),
+            Finish::Interrupted(Ending::Stop, Some(failed)) => Err(failed),
+            Finish::Interrupted(..) => return Ok(()),
+        };
+        match result {
+            Err(Failed { reason, next: Next::HandBack, .. }) => {
+                self.refusal.send_modify(|first| _ = first.get_or_insert(reason));
+            }
+            Err(Failed { reason, next: Next::Postpone(delay), .. }) => {
+                delivery.postpone(delay, reason).detach()
+            }
+            Err(Failed { next: Next::Release, .. }) => delivery.release().detach(),
+            Err(Failed { reason, next: Next::Crash, .. }) => {
+                self.count_crash(delivery, reason).detach()
+            }
+            result => tokio::select! {
+                biased;
+                () = self.finish(delivery, result) => {}
+                () = self.run.interrupted() => {}
+            },
+        }
+        Ok(())
+    }
+
+    fn is_last_attempt(&self, delivery: &Delivery) -> bool {
+        match &self.crashes {
+            Some(crashes) => crashes.of(index_of(delivery.message())) + 1 >= ATTEMPTS_MAX,
+            None => delivery.is_last_attempt(),
+        }
+    }
+
+    fn count_crash(&self, delivery: Delivery, reason: String) -> Settled {
+        let index = index_of(delivery.message());
+        match &self.crashes {
+            Some(crashes) if self.is_last_attempt(&delivery) => {
+                crashes.forget(index);
+                return delivery.reject(reason);
+            }
+            Some(crashes) => crashes.add(index),
+            None => {}
+        }
+        delivery.retry_after(Duration::ZERO, reason)
+    }
+
+    /// Stores a result, and waits for that if the next task depends on it.
+    async fn finish<O: Serialize>(&self, delivery: Delivery, result: Result<O, Failed<O>>) {
+        let halt = self.record.settings.halt.filter(|halt| halt.counts(result.is_err()));
+        let must_be_stored = halt.is_some() || self.is_last_attempt(&delivery);
+        let (settled, bytes) = store_result(delivery, result);
+        if !must_be_stored && bytes <= DETACHED_BYTES_MAX {
+            return settled.detach();
+        }
+        // Errors here are those of the engine, which the worker's own checks report.
+        let _ = settled.await;
+        if halt.is_some()
+            && let Ok(Some((record, _))) = self.store.check(self.record.id).await
+        {
+            self.observe(&record);
+        }
+    }
+}
+
+/// Also returns the size of the output.
+fn store_result<O: Serialize>(
+    delivery: Delivery,
+    result: Result<O, Failed<O>>,
+) -> (Settled, usize) {
+    let (failure, output) = match result {
+        Ok(output) => (None, output),
+        Err(Failed { reason, output: Some(output), .. }) => (Some(reason), output),
+        Err(Failed { reason, output: None, .. }) => return (delivery.reject(reason), 0),
+    };
+    match serde_json::to_vec(&output) {
+        Ok(json) => {
+            let bytes = json.len();
+            (delivery.finish(failure.as_ref().map(|reason| reason as _), json), bytes)
+        }
+        Err(error) => {
+            (delivery.reject(format!("the output cannot be encoded as JSON: {error}")), 0)
+        }
+    }
+}

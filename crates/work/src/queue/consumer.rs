@@ -1,0 +1,166 @@
+//! A consumer of one group, or of several in order of priority.
+
+use std::future::poll_fn;
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use althing_client::{Client, logging};
+use althing_engine_api::Error;
+use althing_macros::compile_once;
+use futures_util::FutureExt as _;
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+
+use super::Delivery;
+use super::inventory::{Inventory, KnownTasks, State};
+
+/// Maximum time that [`Consumer::close`] waits for the engine.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Receives the messages of one group, in competition with its other consumers.
+///
+/// Several tasks can share a consumer by reference. It reconnects without limit while the engine is
+/// unreachable, and creates its group again if that vanishes. Dropping it gives back the messages
+/// that it has claimed ahead.
+#[derive(Debug)]
+pub struct Consumer {
+    /// One for each group, by falling priority.
+    inventories: Vec<Arc<Inventory>>,
+    /// The connection of the first group.
+    pub(crate) client: Client,
+}
+
+impl Consumer {
+    pub(super) fn new(client: Client, inventory: Arc<Inventory>) -> Self {
+        Self { inventories: vec![inventory], client }
+    }
+
+    /// Returns a consumer that also receives from `lower` while this one has no ready message.
+    /// Each keeps its settings.
+    #[must_use]
+    pub fn then(mut self, mut lower: Self) -> Self {
+        self.update(|state| state.has_lower = true);
+        self.inventories.append(&mut lower.inventories);
+        self
+    }
+
+    /// Waits for the next message. A cancelled call loses none.
+    ///
+    /// # Errors
+    /// The engine denies access, or keeps failing for another reason than being unreachable.
+    pub async fn receive(&self) -> Result<Delivery, Error> {
+        if let [only] = &self.inventories[..] {
+            return only.receive().await;
+        }
+        // A group claims only once those before it are drained. Each of its changes wakes this
+        // task.
+        let mut receives = Vec::new();
+        let receive_first = poll_fn(|context| {
+            for (index, inventory) in self.inventories.iter().enumerate() {
+                if index == receives.len() {
+                    receives.push(Box::pin(inventory.receive()));
+                }
+                let received = receives[index].poll_unpin(context);
+                if received.is_ready() || index + 1 == self.inventories.len() || !inventory.yields()
+                {
+                    return received;
+                }
+            }
+            Poll::Pending
+        });
+        receive_first.await
+    }
+
+    /// Like [`Consumer::receive`], but returns `None` if the engine has no message for this
+    /// consumer within `wait`. It waits longer for a claim that is on its way.
+    ///
+    /// # Errors
+    /// The engine is unreachable at the end of the wait. See also [`Consumer::receive`].
+    pub async fn receive_within(&self, wait: Duration) -> Result<Option<Delivery>, Error> {
+        let nothing = async {
+            sleep(wait).await;
+            for inventory in &self.inventories {
+                inventory.wait_until(|state| state.verdict()).await?;
+            }
+            Ok(None)
+        };
+        tokio::select! {
+            biased;
+            delivery = self.receive() => delivery.map(Some),
+            nothing = nothing => nothing,
+        }
+    }
+
+    /// Returns whether a message is claimed ahead, so that [`Consumer::receive`] needs no request.
+    #[cfg(feature = "jobs")]
+    pub(crate) fn has_buffered(&self) -> bool {
+        self.inventories.iter().any(|it| it.has_buffered())
+    }
+
+    /// Gives back the messages that were claimed ahead, and waits up to 5 seconds until the engine
+    /// has all outcomes. Call it before the process exits, or those messages wait for their lease.
+    #[compile_once]
+    pub async fn close(self) {
+        self.inventories.iter().for_each(|it| it.close());
+        let is_flushed = |state: &mut State| state.is_flushed().then_some(());
+        let flushed = join_all(self.inventories.iter().map(|it| it.wait_until(is_flushed)));
+        if timeout(CLOSE_TIMEOUT, flushed).await.is_err() {
+            logging::warn!("the engine does not answer; claimed messages return after their lease");
+        }
+    }
+
+    /// Returns its groups, for people to read.
+    pub(crate) fn names(&self) -> String {
+        Vec::from_iter(self.inventories.iter().map(|it| it.name.to_string())).join(",")
+    }
+
+    #[doc(hidden)]
+    pub fn set_known_tasks(&self, tasks: KnownTasks) {
+        self.update(|state| state.known_tasks = Some(tasks.clone()));
+    }
+
+    pub(crate) fn isolate(&self) {
+        self.update(|state| state.wants_isolation = true);
+    }
+
+    pub(crate) fn release_buffered(&self) {
+        self.update(State::release_all_buffered);
+    }
+
+    /// Returns whether a ready message waits only for its turn under a rate.
+    pub(crate) async fn is_held_back(&self) -> Result<bool, Error> {
+        let is_paced = |it: &mut State| it.rules.rate.is_some() && it.drained_until < Duration::MAX;
+        for inventory in &self.inventories {
+            if inventory.with(is_paced)
+                && let Some(counts) = self.client.queues().await?.counts(&inventory.name).await?
+                // A claim of this consumer can have taken the last message during the count.
+                && (counts.ready > 0 || inventory.with(|it| it.is_claiming || !it.holds.is_empty()))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    pub(crate) async fn holds_nothing(&self) {
+        for inventory in &self.inventories {
+            inventory.wait_until(|state| state.holds.is_empty().then_some(())).await;
+        }
+    }
+
+    fn update(&self, change: impl Fn(&mut State)) {
+        self.inventories.iter().for_each(|it| it.update(&change));
+    }
+}
+
+// No code of the program runs while the client changes its state.
+impl UnwindSafe for Consumer {}
+impl RefUnwindSafe for Consumer {}
+
+impl Drop for Consumer {
+    fn drop(&mut self) {
+        self.inventories.iter().for_each(|it| it.close());
+    }
+}

@@ -1,0 +1,427 @@
+//! The messages that one consumer holds, shared by its handles and its background tasks.
+//!
+//! The states of a message, whose lease is renewed from the claim until the outcome is stored:
+//!
+//! ```text
+//!        claim            receive              done, retry, dead, release or drop
+//! engine -----> buffered ---------> delivered ------------------------------------.
+//!    ^             | stale, lease over, consumer closed or draining,              v
+//!    |             '- or a last attempt for which no receiver waits --> outcome queued
+//!    |                                                                            |
+//!    '------------------------------ settle --------------------------------------'
+//! ```
+//!
+//! A consumer that isolates leaves its normal state for a message beyond its last attempt:
+//!
+//! ```text
+//!        it comes with others               nothing held, or a lease has passed
+//! normal --------------------> draining -----------------------------------------> claims one
+//!    | it comes alone                       nothing held                               ^
+//!    '-----------------------> alone --------------------------------------------------'
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_client::term::Term;
+use althing_engine_api::sync::Mutex;
+use althing_engine_api::{Error, clock};
+use tokio::sync::{Notify, oneshot};
+
+use super::Delivery;
+use super::deadlines::Deadlines;
+use super::engine::{
+    AttemptRecord, Claimed, ConsumerSettings, GroupName, Outcome, QueueGuarantees, Receipt,
+};
+use super::hold::Hold;
+use super::rules::Rules;
+
+/// A consumer doubles its claims while it works one off within this time.
+const FAST_BATCH: Duration = Duration::from_millis(100);
+/// Maximum time that a message waits in a busy consumer before it goes back to the others.
+const BUFFERED_MAX: Duration = Duration::from_secs(1);
+
+/// The settings and the state of one consumer.
+#[derive(Debug)]
+pub(super) struct Inventory {
+    pub(super) name: GroupName,
+    pub(super) settings: ConsumerSettings,
+    /// Whether it logs and records failed attempts.
+    pub(super) is_logging: bool,
+    pub(super) guarantees: QueueGuarantees,
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+/// Every claimed message is in `holds` until its outcome is stored. Meanwhile it is in `buffer`, in
+/// a [`Delivery`], in `outcomes`, or in the request that stores its outcome.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    pub(super) rules: Rules,
+    pub(super) holds: BTreeMap<Receipt, Arc<Hold>>,
+    pub(super) deadlines: Deadlines,
+    buffer: VecDeque<Buffered>,
+    pub(super) outcomes: VecDeque<QueuedOutcome>,
+    /// The records to store before the outcomes. Each message is in `holds`.
+    pub(super) records: BTreeMap<Receipt, AttemptRecord>,
+    /// The number of calls of `receive` that wait.
+    receivers: usize,
+    /// The number of messages to claim ahead, or zero to claim only for waiting receivers.
+    ahead: usize,
+    /// When the last claim returned, if it filled its limit.
+    filled_at: Option<Duration>,
+    /// Whether a crash on the last attempt earns a message one more, alone.
+    pub(super) wants_isolation: bool,
+    isolation: Option<Isolation>,
+    /// The tasks that it can run, if its messages are tasks.
+    pub(super) known_tasks: Option<KnownTasks>,
+    /// The messages on their last attempt whose release is not stored yet. A crash would make them
+    /// dead, so no work starts meanwhile.
+    endangered: BTreeSet<Receipt>,
+    /// Whether a queue of lower priority waits for this one to be drained.
+    pub(super) has_lower: bool,
+    /// Until when the group counts as empty. It is the maximum while the engine would tell of a
+    /// message.
+    pub(super) drained_until: Duration,
+    /// Whether to claim once without a receiver, because a queue of lower priority has the turn.
+    wants_look: bool,
+    /// Why the last request has failed, while it is being repeated.
+    pub(super) outage: Option<Error>,
+    /// The error for the next receiver.
+    pub(super) error: Option<Error>,
+    /// Whether it has made a message dead since it last pruned them.
+    pub(super) has_new_dead: bool,
+    pub(super) is_claiming: bool,
+    pub(super) is_settling: bool,
+    pub(super) is_closed: bool,
+    /// Whether the subscription is closed too.
+    pub(super) is_finished: bool,
+}
+
+/// The names of some tasks, and how to find the name in a body.
+#[derive(Clone, Debug)]
+pub struct KnownTasks {
+    /// The names of the tasks.
+    pub names: BTreeSet<Arc<str>>,
+    /// Returns the name of the task in the body of a message.
+    pub name_in: fn(&[u8]) -> Option<Arc<str>>,
+}
+
+/// Why a consumer claims nothing until it holds nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Isolation {
+    /// It gave back a message that must run alone. It looks again at this time, because another
+    /// consumer may have taken that message.
+    Draining(Duration),
+    /// It holds that message.
+    Alone,
+}
+
+#[derive(Debug)]
+struct Buffered {
+    claimed: Claimed,
+    hold: Arc<Hold>,
+    since: Duration,
+    is_last_attempt: bool,
+}
+
+/// An outcome on its way to the engine.
+#[derive(Debug)]
+pub(super) struct QueuedOutcome {
+    pub(super) request: (Receipt, Outcome),
+    /// Whether a retry costs an attempt.
+    pub(super) is_counted: bool,
+    pub(super) hold: Arc<Hold>,
+    pub(super) response: Option<oneshot::Sender<Result<(), Error>>>,
+}
+
+impl Inventory {
+    pub(super) fn new(
+        name: GroupName,
+        settings: ConsumerSettings,
+        rules: Rules,
+        is_logging: bool,
+        guarantees: QueueGuarantees,
+    ) -> Self {
+        Self {
+            name,
+            settings,
+            is_logging,
+            guarantees,
+            state: Mutex::new(State { rules, ..State::default() }),
+            changed: Notify::new(),
+        }
+    }
+
+    /// Waits for a buffered message whose lease is valid.
+    pub(super) async fn receive(self: &Arc<Self>) -> Result<Delivery, Error> {
+        // A full buffer must not keep the background tasks from running on this thread.
+        tokio::task::coop::consume_budget().await;
+        let mut receiver = Receiver { inventory: self, is_counted: false };
+        let taken = self.wait_until(|state| {
+            let taken = state.take_next();
+            let must_claim = taken.is_none() && !receiver.is_counted;
+            state.receivers -= usize::from(receiver.is_counted);
+            receiver.is_counted = taken.is_none();
+            state.receivers += usize::from(receiver.is_counted);
+            if must_claim || taken.is_some() && state.needs_attention() {
+                self.changed.notify_waiters();
+            }
+            taken.map(|taken| (taken, state.rules))
+        });
+        let (taken, rules) = taken.await;
+        let Buffered { claimed, hold, .. } = taken?;
+        Ok(Delivery::new(self.clone(), claimed, hold, rules))
+    }
+
+    /// Returns whether a queue of lower priority may have the turn.
+    pub(super) fn yields(&self) -> bool {
+        let mut state = self.state.lock();
+        // Another queue can be on a shard that works.
+        let has_nothing = clock::now() < state.drained_until || state.outage.is_some();
+        let is_drained = state.buffer.is_empty() && has_nothing;
+        state.wants_look = is_drained && state.drained_until < Duration::MAX;
+        is_drained
+    }
+
+    /// Like [`Self::update`], for a change that nothing waits for.
+    pub(super) fn with<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        change(&mut self.state.lock())
+    }
+
+    #[cfg(feature = "jobs")]
+    pub(super) fn has_buffered(&self) -> bool {
+        !self.state.lock().buffer.is_empty()
+    }
+
+    pub(super) fn queue_record(&self, receipt: Receipt, record: AttemptRecord) {
+        self.update(|state| {
+            if state.holds.contains_key(&receipt) {
+                state.records.insert(receipt, record);
+            }
+        });
+    }
+
+    pub(super) fn queue_outcome(&self, outcome: QueuedOutcome) {
+        let mut state = self.state.lock();
+        state.outcomes.push_back(outcome);
+        if !state.is_settling && state.outcomes.len() == 1 {
+            self.changed.notify_waiters();
+        }
+    }
+
+    /// Stops claiming, and gives back the buffered messages.
+    pub(super) fn close(&self) {
+        self.update(|state| {
+            state.is_closed = true;
+            state.release_all_buffered();
+        });
+    }
+
+    /// Changes the state and wakes everything that waits for it.
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let result = change(&mut self.state.lock());
+        self.changed.notify_waiters();
+        result
+    }
+
+    /// Calls `check` after each update until it returns a value.
+    pub(super) async fn wait_until<T>(&self, mut check: impl FnMut(&mut State) -> Option<T>) -> T {
+        loop {
+            let changed = pin!(self.changed.notified());
+            let found = check(&mut self.state.lock());
+            match found {
+                Some(found) => return found,
+                None => changed.await,
+            }
+        }
+    }
+}
+
+/// Stops counting a waiting receiver that is cancelled.
+struct Receiver<'a> {
+    inventory: &'a Inventory,
+    is_counted: bool,
+}
+
+impl Drop for Receiver<'_> {
+    fn drop(&mut self) {
+        if self.is_counted {
+            self.inventory.state.lock().receivers -= 1;
+        }
+    }
+}
+
+impl State {
+    fn take_next(&mut self) -> Option<Result<Buffered, Error>> {
+        while self.endangered.is_empty()
+            && let Some(buffered) = self.buffer.pop_front()
+        {
+            if buffered.hold.is_valid() && !buffered.claimed.message.has_expired() {
+                return Some(Ok(buffered));
+            }
+            self.release(buffered);
+        }
+        self.error.take().map(Err)
+    }
+
+    /// Returns what a receiver is told who stops waiting, or `None` until a claim has ended.
+    pub(super) fn verdict(&self) -> Option<Result<(), Error>> {
+        let has_none = clock::now() < self.drained_until || self.isolation.is_some();
+        let has_none = has_none && self.buffer.is_empty();
+        self.outage.clone().map(Err).or_else(|| has_none.then_some(Ok(())))
+    }
+
+    /// Returns whether an idle background task has work after a message was taken.
+    fn needs_attention(&self) -> bool {
+        !self.is_claiming && self.buffer.len() <= self.ahead / 2
+            || !self.is_settling && !self.outcomes.is_empty()
+    }
+
+    /// Returns how many messages to claim now, if any.
+    pub(super) fn start_claim(&mut self, limit_max: usize) -> Option<usize> {
+        match self.isolation.filter(|_| !self.holds.is_empty()) {
+            Some(Isolation::Draining(until)) if clock::now() >= until => {}
+            Some(_) => return None,
+            None => {}
+        }
+        // A message that is claimed ahead would take the place of one that could run elsewhere.
+        if self.rules.has_shared_limit() {
+            (self.ahead, self.filled_at) = (0, None);
+        }
+        let missing = self.receivers.max(self.wants_look.into()).saturating_sub(self.buffer.len());
+        let runs_low =
+            self.ahead > 1 && self.filled_at.is_some() && self.buffer.len() <= self.ahead / 2;
+        // Outcomes that the engine is slow to store hold the claims back, which bounds them.
+        let is_behind = self.outcomes.len() > 2 * limit_max;
+        if (missing == 0 && !runs_low) || is_behind || self.error.is_some() {
+            return None;
+        }
+        match self.filled_at.take().map(clock::since) {
+            Some(time) if time < FAST_BATCH => self.ahead = (self.ahead * 2).max(1).min(limit_max),
+            Some(_) => self.ahead /= 2,
+            None => {}
+        }
+        (self.is_claiming, self.wants_look) = (true, false);
+        // The next message may have to run alone too.
+        let limit_max = if self.isolation.take().is_some() { 1 } else { limit_max };
+        Some(missing.max(self.ahead).clamp(1, limit_max))
+    }
+
+    /// Buffers the result of a claim.
+    ///
+    /// A crash costs every held message an attempt. A message on its last attempt therefore goes
+    /// only to a receiver that waits now, so that it does not die for another message. If the
+    /// consumer `isolates`, only a crash leads beyond the last attempt, and that one runs alone.
+    pub(super) fn end_claim(
+        &mut self,
+        messages: Vec<Claimed>,
+        is_full: bool,
+        term: Term,
+        (attempts_max, isolates): (u32, bool),
+    ) {
+        let since = clock::now();
+        let mut receivers = self.receivers;
+        self.is_claiming = false;
+        self.wants_look &= messages.is_empty();
+        self.filled_at = is_full.then_some(since);
+        if isolates && self.has_crashed(&messages, attempts_max) {
+            let is_alone = self.holds.is_empty() && messages.len() == 1;
+            let draining = Isolation::Draining(term.ends_at());
+            self.isolation = Some(if is_alone { Isolation::Alone } else { draining });
+            self.release_buffered(|_| true);
+        }
+        for claimed in messages {
+            let hold = Arc::new(Hold::new(term));
+            self.holds.insert(claimed.receipt, hold.clone());
+            let is_last_attempt = claimed.attempt >= attempts_max;
+            let buffered = Buffered { claimed, hold, since, is_last_attempt };
+            if is_last_attempt {
+                (self.ahead, self.filled_at) = (0, None);
+            }
+            let is_draining = matches!(self.isolation, Some(Isolation::Draining(_)));
+            if self.is_closed || is_draining || is_last_attempt && receivers == 0 {
+                self.release(buffered);
+            } else if is_last_attempt {
+                receivers -= 1;
+                self.buffer.push_front(buffered);
+            } else {
+                self.buffer.push_back(buffered);
+            }
+        }
+    }
+
+    /// Returns whether a message is beyond its last attempt. An unknown task does not count: the
+    /// workers that know it can allow more attempts.
+    pub(super) fn has_crashed(&self, messages: &[Claimed], attempts_max: u32) -> bool {
+        let is_known = |body: &[u8]| match &self.known_tasks {
+            Some(KnownTasks { names, name_in }) => {
+                name_in(body).is_some_and(|name| names.contains(&name))
+            }
+            None => true,
+        };
+        messages.iter().any(|it| it.attempt > attempts_max && is_known(&it.message.body))
+    }
+
+    /// Gives back the messages that have waited too long for a receiver.
+    pub(super) fn release_stale(&mut self) {
+        self.release_buffered(|buffered| clock::since(buffered.since) > BUFFERED_MAX);
+    }
+
+    /// Gives back the buffered messages, and claims no more ahead until a receiver comes.
+    pub(super) fn release_all_buffered(&mut self) {
+        (self.ahead, self.filled_at) = (0, None);
+        self.release_buffered(|_| true);
+    }
+
+    /// Ends the claim of a message that must not start.
+    pub(super) fn turn_away(&mut self, receipt: Receipt, term: Term, outcome: Outcome) {
+        self.holds.insert(receipt, Arc::new(Hold::new(term)));
+        self.take_back(receipt, outcome);
+    }
+
+    /// Ends a delivery without its holder.
+    pub(super) fn take_back(&mut self, receipt: Receipt, outcome: Outcome) {
+        let Some(hold) = self.holds.get(&receipt).cloned() else { return };
+        self.outcomes.push_back(QueuedOutcome {
+            request: (receipt, outcome),
+            is_counted: true,
+            hold,
+            response: None,
+        });
+    }
+
+    fn release_buffered(&mut self, is_due: impl Fn(&Buffered) -> bool) {
+        let (due, kept): (VecDeque<_>, _) = self.buffer.drain(..).partition(is_due);
+        self.buffer = kept;
+        for buffered in due {
+            (self.ahead, self.filled_at) = (0, None);
+            self.release(buffered);
+        }
+    }
+
+    /// Forgets a message whose outcome the engine has answered.
+    pub(super) fn forget(&mut self, receipt: &Receipt) {
+        self.holds.remove(receipt);
+        self.endangered.remove(receipt);
+    }
+
+    fn release(&mut self, Buffered { claimed, hold, is_last_attempt, .. }: Buffered) {
+        self.endangered.extend(is_last_attempt.then_some(claimed.receipt));
+        let request = (claimed.receipt, Outcome::Release);
+        self.outcomes.push_back(QueuedOutcome { request, is_counted: true, hold, response: None });
+    }
+
+    /// Returns whether a closed consumer has no request left to make, except for its deliveries.
+    pub(super) fn is_flushed(&self) -> bool {
+        let is_idle = !self.is_claiming && !self.is_settling && self.outcomes.is_empty();
+        self.is_finished || is_idle && !self.holds.is_empty()
+    }
+
+    /// Returns whether the consumer is closed and holds nothing.
+    pub(super) fn is_over(&self) -> bool {
+        self.is_closed && !self.is_claiming && self.holds.is_empty()
+    }
+}

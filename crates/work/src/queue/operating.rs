@@ -1,0 +1,257 @@
+//! The calls by which an operator looks at a group and steers it.
+
+use std::pin::pin;
+
+use althing_engine_api::{Error, ErrorKind};
+use althing_macros::compile_once;
+use futures_util::{Stream, TryStreamExt as _, stream};
+
+use super::engine::BATCH_MESSAGES_MAX;
+use super::rules::Rules;
+use super::{Control, Feature, Found, GroupName, Message, Peeked, Policy, Queue, Stage};
+
+impl Queue {
+    /// Streams the messages in `stage` without taking them. The listing is no snapshot: a message
+    /// that changes meanwhile can be missed or repeated.
+    pub fn peek(&self, stage: Stage) -> impl Stream<Item = Result<Peeked, Error>> + Send + use<> {
+        let next = move |(queue, after): (Self, Option<String>)| async move {
+            let page = queue.peek_page(stage, after.as_deref(), BATCH_MESSAGES_MAX).await?;
+            let last = page.last().map(|it| Some(it.cursor.clone()));
+            Ok::<_, Error>(last.map(|last| (stream::iter(page.into_iter().map(Ok)), (queue, last))))
+        };
+        stream::try_unfold((self.clone(), None), next).try_flatten()
+    }
+
+    /// Returns up to `limit` messages in `stage`, after the one with the [`Peeked::cursor`]
+    /// `after`. Only an empty page is the end.
+    ///
+    /// # Errors
+    /// See [`Queue::check_exists`]. A broker lists only [`Stage::Dead`].
+    #[compile_once]
+    pub async fn peek_page(
+        &self,
+        stage: Stage,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<Peeked>, Error> {
+        let (queues, name) = self.open().await?;
+        let page = queues.peek(name, stage, after, limit.clamp(1, BATCH_MESSAGES_MAX)).await?;
+        if page.is_empty() && after.is_none() {
+            self.check_exists().await?;
+        }
+        Ok(page)
+    }
+
+    /// Returns up to `limit` messages that wait for a retry, by their times. Unlike a page of
+    /// [`Stage::Delayed`], it finds those behind many scheduled messages.
+    ///
+    /// # Errors
+    /// The engine is a broker, or fails the request.
+    #[compile_once]
+    pub async fn sample_retries(&self, limit: usize) -> Result<Vec<Peeked>, Error> {
+        let (queues, name) = self.open().await?;
+        let mut sample = match queues.retries(name, limit.min(BATCH_MESSAGES_MAX)).await {
+            // An older list of Redis's rights lacks HSCAN.
+            Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::Denied) => {
+                self.peek_page(Stage::Delayed, None, limit).await?
+            }
+            sample => sample?,
+        };
+        sample.retain(|it| it.attempts > 0);
+        sample.sort_by_key(|it| it.time);
+        Ok(sample)
+    }
+
+    /// Returns the message with this ID, whatever its state. A done message is known for its
+    /// retention, and only if its sender has chosen the ID.
+    ///
+    /// # Errors
+    /// No message can have this ID, or the engine is a broker and no dead message has it.
+    #[compile_once]
+    pub async fn find(&self, id: &str) -> Result<Option<Found>, Error> {
+        Message::validate_id(id)?;
+        let (queues, name) = self.open().await?;
+        match queues.find(name, id).await {
+            Err(error) if error.kind() == ErrorKind::Unsupported => self.scan_for(id).await,
+            found => found,
+        }
+    }
+
+    /// Ends the wait of the delayed message with this ID. Returns whether there was one that no
+    /// earlier message blocks.
+    ///
+    /// # Errors
+    /// See [`Queue::find`].
+    #[compile_once]
+    pub async fn hasten(&self, id: &str) -> Result<bool, Error> {
+        let (queues, name) = self.open_for(Feature::Peek).await?;
+        let Some(Found::Stored(Stage::Delayed, peeked)) = self.find(id).await? else {
+            return Ok(false);
+        };
+        Ok(queues.hasten(name, &[*peeked]).await? > 0)
+    }
+
+    /// Ends the back-off of each message that [is retrying](Peeked::is_retrying), and returns their
+    /// number. They keep their attempts.
+    ///
+    /// # Errors
+    /// The engine is a broker. See also [`Queue::check_exists`].
+    #[compile_once]
+    pub async fn hasten_retries(&self) -> Result<u64, Error> {
+        let (queues, name) = self.open_for(Feature::Peek).await?;
+        // One that fails again returns later in the listing, and must not lose another attempt.
+        let mut seen = std::collections::HashSet::new();
+        let mut left = self.counts().await?.delayed;
+        let mut total = 0;
+        let mut after = None;
+        loop {
+            let mut page =
+                self.peek_page(Stage::Delayed, after.as_deref(), BATCH_MESSAGES_MAX).await?;
+            let Some(last) = page.last().filter(|_| left > 0) else { return Ok(total) };
+            after = Some(last.cursor.clone());
+            page.retain(|it| {
+                it.is_retrying() && it.message.id.clone().is_none_or(|id| seen.insert(id))
+            });
+            left = left.saturating_sub(page.len() as u64);
+            if !page.is_empty() {
+                total += queues.hasten(name, &page).await?;
+            }
+        }
+    }
+
+    /// Deletes the unfinished or dead message with this ID, and counts it as purged. Returns
+    /// whether there was one. Its holder [loses](super::Delivery::lost) it at the next renewal.
+    ///
+    /// # Errors
+    /// No message can have this ID, or the engine is a broker. See also [`Queue::check_exists`].
+    #[compile_once]
+    pub async fn cancel(&self, id: &str) -> Result<bool, Error> {
+        Message::validate_id(id)?;
+        let (queues, name) = self.open_for(Feature::Cancel).await?;
+        if queues.cancel(name, id).await? {
+            Ok(true)
+        } else {
+            self.check_exists().await.map(|()| false)
+        }
+    }
+
+    /// Keeps all consumers of the group from claiming messages. They finish those that they hold,
+    /// and sending goes on.
+    ///
+    /// # Errors
+    /// The engine is a broker. See also [`Queue::check_exists`].
+    #[compile_once]
+    pub async fn pause(&self) -> Result<(), Error> {
+        self.set_paused(true).await
+    }
+
+    /// Ends a [pause](Queue::pause).
+    ///
+    /// # Errors
+    /// See [`Queue::pause`].
+    #[compile_once]
+    pub async fn resume(&self) -> Result<(), Error> {
+        self.set_paused(false).await
+    }
+
+    /// Stores settings that replace those of all consumers of the group. Running consumers apply
+    /// them within 10 seconds. [`Policy::default`] removes them.
+    ///
+    /// # Errors
+    /// A setting is zero. See also [`Queue::pause`].
+    #[compile_once]
+    pub async fn set_policy(&self, policy: Policy) -> Result<(), Error> {
+        Rules::default().with(policy).validate()?;
+        let (queues, name) = self.open_for(Feature::Control).await?;
+        if queues.set_policy(name, &policy).await? {
+            Ok(())
+        } else {
+            Err(self.not_found(name).await)
+        }
+    }
+
+    /// Returns whether the group is paused, and its policy.
+    ///
+    /// # Errors
+    /// See [`Queue::check_exists`].
+    #[compile_once]
+    pub async fn control(&self) -> Result<Control, Error> {
+        let (queues, name) = self.open().await?;
+        match queues.control(name).await? {
+            Some(control) => Ok(control),
+            None => Err(self.not_found(name).await),
+        }
+    }
+
+    /// Fails unless the group [exists](Queue::exists).
+    ///
+    /// # Errors
+    /// [`ErrorKind::NotFound`], whose hint has the nearest name. See also [`Queue::guarantees`].
+    #[compile_once]
+    pub async fn check_exists(&self) -> Result<(), Error> {
+        let (_, name) = self.open().await?;
+        if self.exists().await? { Ok(()) } else { Err(self.not_found(name).await) }
+    }
+
+    async fn scan_for(&self, id: &str) -> Result<Option<Found>, Error> {
+        if !self.exists().await? {
+            return Ok(None);
+        }
+        for stage in Stage::ALL.into_iter().rev() {
+            let mut listed = pin!(self.peek(stage));
+            while let Some(peeked) = listed.try_next().await? {
+                if peeked.message.id.as_deref() == Some(id) {
+                    return Ok(Some(Found::Stored(stage, peeked.into())));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    async fn set_paused(&self, is_paused: bool) -> Result<(), Error> {
+        let (queues, name) = self.open_for(Feature::Control).await?;
+        if queues.set_paused(name, is_paused).await? {
+            Ok(())
+        } else {
+            Err(self.not_found(name).await)
+        }
+    }
+
+    async fn not_found(&self, name: &GroupName) -> Error {
+        let names = async { self.open_for(Feature::ListGroups).await?.0.groups().await };
+        not_found(name, &names.await.unwrap_or_default())
+    }
+}
+
+fn not_found(name: &GroupName, names: &[GroupName]) -> Error {
+    let queue = name.queue();
+    let group = name.group();
+    let groups: Vec<_> =
+        names.iter().filter(|it| it.queue() == queue).map(GroupName::group).collect();
+    let (message, nearest) = match &groups[..] {
+        _ if groups.contains(&group) => (format!("the group {name} lacks a part"), None),
+        [] if names.is_empty() => (format!("the group {name} does not exist"), None),
+        [] => {
+            let queues = names.iter().map(GroupName::queue);
+            (format!("the queue `{queue}` does not exist"), nearest(queue, queues))
+        }
+        [first, ..] => {
+            let nearest = nearest(group, groups.iter().copied()).or(Some(first));
+            (format!("the queue `{queue}` has no group `{group}`"), nearest)
+        }
+    };
+    let hint = match nearest {
+        Some(nearest) if groups.is_empty() => format!("did you mean `{nearest}`?"),
+        Some(nearest) => format!("did you mean the group `{nearest}`?"),
+        None => "check the name and the engine's URL, or create the group".to_owned(),
+    };
+    Error::new(ErrorKind::NotFound, message).with_hint(hint)
+}
+
+/// Returns the most similar name, unless most of it differs.
+pub fn nearest<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let name = name.to_ascii_lowercase();
+    let distance = |it: &str| strsim::damerau_levenshtein(&name, &it.to_ascii_lowercase());
+    let (distance, nearest) = names.map(|it| (distance(it), it)).min()?;
+    (2 * distance <= name.len().max(nearest.len())).then_some(nearest)
+}

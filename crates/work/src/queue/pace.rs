@@ -1,0 +1,154 @@
+//! The rate limit that all consumers of a group share.
+//!
+//! One key holds the last *turn*: when it starts, and how many attempts it has. The next turn
+//! starts that many intervals later. A consumer that has claimed messages takes it by
+//! compare-and-set. So an idle consumer writes nothing, and a crash wastes at most one turn.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use althing_client::Kv;
+use althing_client::kv::{Entry, Write};
+use althing_engine_api::sync::Mutex;
+use althing_engine_api::{Error, clock};
+use tokio::time::sleep;
+
+use super::GroupName;
+
+/// The attempts of this time share a turn, and start together.
+const TURN_LENGTH: Duration = Duration::from_millis(50);
+/// How long before its start a turn can be taken. That hides the time of the requests.
+const LEAD_MAX: Duration = Duration::from_millis(250);
+const CONFLICTS_MAX: usize = 16;
+
+/// One consumer's part in it.
+pub(super) struct Pace {
+    kv: Kv,
+    key: String,
+    lead: Duration,
+    last: Mutex<Option<Turn>>,
+}
+
+#[derive(Clone, Copy)]
+struct Turn {
+    /// Since the Unix epoch.
+    start: Duration,
+    count: u32,
+    revision: u64,
+    /// When this consumer has learned of it, by the monotonic clock.
+    seen: Duration,
+}
+
+impl Pace {
+    pub(super) fn new(kv: Kv, name: &GroupName, lease: Duration) -> Self {
+        let key = key_of(name);
+        // Nothing renews the messages that wait for their turn.
+        Self { kv, key, lead: LEAD_MAX.min(lease / 4), last: Mutex::default() }
+    }
+
+    /// Returns the most attempts that one turn may have.
+    pub(super) fn turn_size(interval: Duration) -> usize {
+        (TURN_LENGTH.div_duration_f64(interval) as usize).max(1)
+    }
+
+    /// Returns for how long a claim is known to be too early.
+    pub(super) fn pause(&self, interval: Duration) -> Option<Duration> {
+        let rest = self.last.lock().as_ref()?.rest(interval);
+        rest.checked_sub(self.lead).filter(|it| !it.is_zero())
+    }
+
+    /// Takes the next turn, and waits for its start. Returns `false` if it is too far away.
+    pub(super) async fn take(&self, count: u32, interval: Duration) -> Result<bool, Error> {
+        for _ in 0..CONFLICTS_MAX {
+            let last = self.read().await?;
+            let rest = last.map(|it| it.rest(interval)).unwrap_or_default();
+            if rest > self.lead {
+                break;
+            }
+            let seen = clock::now();
+            let start = last.map(|it| it.end(interval)).unwrap_or_default().max(unix_time());
+            let write = Write::put(&self.key, format!("{} {count}", start.as_micros()));
+            let write = match last {
+                Some(last) => write.if_revision(last.revision),
+                None => write.if_absent(),
+            };
+            if let Some(revision) = self.kv.write(write).await? {
+                *self.last.lock() = Some(Turn { start, count, revision, seen });
+                sleep(rest.saturating_sub(clock::since(seen))).await;
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn read(&self) -> Result<Option<Turn>, Error> {
+        let entry = self.kv.get(&self.key).await?;
+        let mut last = self.last.lock();
+        if last.map(|it| it.revision) != entry.as_ref().map(|it| it.revision) {
+            *last = entry.as_ref().map(Turn::decode);
+        }
+        Ok(*last)
+    }
+}
+
+impl Turn {
+    fn decode(entry: &Entry) -> Self {
+        let text = String::from_utf8_lossy(&entry.value);
+        let (start, count) = text.split_once(' ').unwrap_or_default();
+        Self {
+            start: Duration::from_micros(start.parse().unwrap_or_default()),
+            count: count.parse().unwrap_or_default(),
+            revision: entry.revision,
+            seen: clock::now(),
+        }
+    }
+
+    fn end(self, interval: Duration) -> Duration {
+        self.start + self.length(interval)
+    }
+
+    /// A turn from before a change to a lower rate has more attempts than one may have now.
+    fn length(self, interval: Duration) -> Duration {
+        interval.saturating_mul(self.count).min(interval.max(TURN_LENGTH))
+    }
+
+    /// The monotonic clock bounds it, so that a writer whose clock is ahead stops nobody.
+    fn rest(self, interval: Duration) -> Duration {
+        let longest = (LEAD_MAX + self.length(interval)).saturating_sub(clock::since(self.seen));
+        self.end(interval).saturating_sub(unix_time()).min(longest)
+    }
+}
+
+pub(super) fn key_of(name: &GroupName) -> String {
+    format!("althing/rates/{name}")
+}
+
+fn unix_time() -> Duration {
+    clock::system_time().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use althing_client::Client;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::queue::Policy;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_clock_far_ahead_costs_one_interval_and_a_new_rate_applies_during_a_wait() {
+        let client = Client::with_engine(althing_engines::private_memory());
+        let ahead = format!("{} 1", (unix_time() + 1000 * HOUR).as_micros());
+        client.kv().put("althing/rates/mail/default", ahead).await.expect("it is stored");
+        let queue = crate::queue::Queue::new(&client, "mail");
+        queue.send_all(["a", "b"]).await.expect("they are stored");
+        let consumer = queue.consumer().rate(1, HOUR).start().await.expect("it starts");
+        let start = Instant::now();
+        let first = consumer.receive().await.expect("a message");
+        assert_eq!((start.elapsed().as_secs() / 60, first.attempt()), (60, 1));
+        assert!(consumer.receive_within(HOUR / 60).await.expect("an answer").is_none());
+        queue.set_policy(Policy::default().rate(100, HOUR)).await.expect("it is stored");
+        assert!(consumer.receive_within(HOUR / 60).await.expect("an answer").is_some());
+    }
+}

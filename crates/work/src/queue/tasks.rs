@@ -1,0 +1,151 @@
+//! The background work of a consumer: it claims messages, renews leases and stores outcomes.
+
+use std::time::Duration;
+
+use althing_client::logging;
+use althing_engine_api::{Error, ErrorKind, clock};
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use super::claims::{Source, Subscribed};
+use super::engine::{
+    AttemptRecord, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Outcome, Receipt, Subscription,
+};
+use super::inventory::{Inventory, QueuedOutcome, State};
+use super::renewals::Renewer;
+use super::retry::Failures;
+use super::{Queue, pruning, telemetry};
+
+/// Maximum wait within one claim, and maximum interval between two looks at the leases.
+const TICK_MAX: Duration = Duration::from_millis(250);
+/// A request with this many outcomes is worth its sync without a pause.
+const LINGER_OUTCOMES_MAX: usize = 100;
+/// Maximum number of records in one request.
+const RECORDS_MAX: usize = 100;
+
+type Records = Vec<(Receipt, AttemptRecord)>;
+
+/// Runs until the consumer is closed and all its deliveries have ended.
+pub(super) async fn run(
+    source: Source,
+    mut subscribed: Subscribed,
+    queue: Queue,
+    linger: Duration,
+) {
+    let inventory = &*source.inventory;
+    let tick = (inventory.settings.lease / 8).clamp(Duration::from_millis(1), TICK_MAX);
+    let over = || inventory.wait_until(|state| state.is_over().then_some(()));
+    loop {
+        let engine = &*subscribed.engine;
+        tokio::select! {
+            () = over() => {}
+            () = source.claim(&subscribed, tick) => {}
+            () = renew(inventory, &subscribed.renewer, tick) => {}
+            () = settle(inventory, engine, linger) => {}
+            () = pruning::run(&queue, inventory) => {}
+            () = telemetry::sample_counts(&queue, &inventory.name) => {}
+        }
+        engine.close().await;
+        subscribed = tokio::select! {
+            biased;
+            () = over() => break,
+            subscribed = source.subscribe_again() => subscribed,
+        };
+    }
+    pruning::finish(&queue, inventory).await;
+    inventory.update(|state| state.is_finished = true);
+}
+
+/// Takes back the messages that are overdue or stale, and renews the leases.
+async fn renew(inventory: &Inventory, renewer: &Renewer, tick: Duration) {
+    // The time that a slow renewal takes counts as the pause before the next.
+    let mut ticks = interval(tick);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        for (receipt, deadline) in inventory.with(|state| state.deadlines.take_overdue()) {
+            let outcome = deadline.report(&inventory.name);
+            inventory.update(|state| state.take_back(receipt, outcome));
+        }
+        if inventory.with(|state| !state.holds.is_empty()) {
+            inventory.update(State::release_stale);
+            renewer.renew_due().await;
+        }
+    }
+}
+
+/// Stores all waiting outcomes in one request at a time.
+async fn settle(inventory: &Inventory, engine: &dyn Subscription, linger: Duration) {
+    loop {
+        let (records, batch) = inventory.wait_until(next_batch).await;
+        store_records(engine, &records).await;
+        let Some(is_counted) = batch.first().map(|it| it.is_counted) else { continue };
+        let deadline = batch.iter().map(|it| it.hold.ends_at()).max().unwrap_or_default();
+        let (requests, responses): (Vec<_>, Vec<_>) =
+            batch.into_iter().map(|it| (it.request, (it.hold, it.response))).unzip();
+        let start = clock::now();
+        let mut failures = Failures::default();
+        let mut unknown = None;
+        let result = loop {
+            match engine.settle_with(&requests, is_counted).await {
+                Err(error) if failures.may_retry(&error) && clock::now() < deadline => {
+                    failures.pause("cannot store outcomes", &error).await;
+                    unknown =
+                        unknown.or_else(|| (error.kind() == ErrorKind::Unknown).then_some(error));
+                }
+                result => break result,
+            }
+        };
+        telemetry::record_settle(&inventory.name, start, result.as_ref().err());
+        let mut was_awaited = false;
+        for (index, (_, response)) in responses.into_iter().enumerate() {
+            let result = match &result {
+                Ok(stored) if stored.get(index) == Some(&true) => Ok(()),
+                // An earlier request without a response may have stored the outcome.
+                Ok(_) => Err(unknown.clone().unwrap_or_else(lost_error)),
+                Err(error) => Err(unknown.as_ref().unwrap_or(error).clone()),
+            };
+            was_awaited |= response.is_some_and(|response| response.send(result).is_ok());
+        }
+        inventory.update(|state| {
+            state.is_settling = false;
+            state.has_new_dead |= requests.iter().any(|it| matches!(it.1, Outcome::Dead { .. }));
+            requests.iter().for_each(|(receipt, _)| state.forget(receipt));
+        });
+        if !was_awaited && !linger.is_zero() && requests.len() < LINGER_OUTCOMES_MAX {
+            sleep(linger).await;
+        }
+    }
+}
+
+/// Tries once, because the outcomes wait.
+async fn store_records(engine: &dyn Subscription, records: &Records) {
+    for batch in records.chunks(RECORDS_MAX) {
+        if let Err(error) = engine.record_attempts(batch).await {
+            return logging::debug!(%error, "cannot store the records of attempts");
+        }
+    }
+}
+
+fn next_batch(state: &mut State) -> Option<(Records, Vec<QueuedOutcome>)> {
+    // One request has only counted outcomes, or none. The kind of the oldest goes first.
+    let is_counted = state.outcomes.front().is_none_or(|it| it.is_counted);
+    state.outcomes.make_contiguous().sort_by_key(|it| it.is_counted != is_counted);
+    let mut bytes = 0;
+    let fitting = state.outcomes.iter().take(BATCH_MESSAGES_MAX).take_while(|outcome| {
+        bytes += outcome.request.1.size();
+        bytes <= BATCH_BYTES_MAX && outcome.is_counted == is_counted
+    });
+    let count = fitting.count().max(1).min(state.outcomes.len());
+    state.is_settling = count > 0;
+    let records = Vec::from_iter(std::mem::take(&mut state.records));
+    (state.is_settling || !records.is_empty())
+        .then(|| (records, state.outcomes.drain(..count).collect()))
+}
+
+fn lost_error() -> Error {
+    Error::new(
+        ErrorKind::Lost,
+        "the message was taken over by another consumer, cancelled or purged",
+    )
+    .with_hint("make the work idempotent, or use a longer lease")
+}

@@ -1,0 +1,71 @@
+//! The processes that run one schedule. During a deploy they can have different expressions, and
+//! that of the process that started last holds.
+
+use std::time::{Duration, SystemTime};
+
+use althing_client::{Client, Group, Guard};
+use althing_engine_api::{Error, ErrorKind};
+use althing_macros::compile_once;
+
+use super::Cron;
+use super::record::PREFIX;
+use crate::queue::retry::{Denials, persist_while_full};
+
+/// Follows the start in the payload of a process that heeds pauses and triggers.
+const CONTROLLABLE: char = '+';
+
+/// This process's place among them.
+pub(super) struct Peers {
+    group: Group,
+    lease: Duration,
+    /// The start of this process, a space, and its times. Later starts sort last.
+    payload: String,
+    membership: Guard,
+}
+
+impl Peers {
+    pub(super) async fn join(group: Group, lease: Duration, cron: &Cron) -> Result<Self, Error> {
+        let start = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
+        let payload =
+            format!("{start:020}{CONTROLLABLE} {} {}", cron.expression(), cron.zone_name());
+        let membership =
+            persist_while_full(|| group.join(&payload).lease(lease).into_future()).await?;
+        Ok(Self { group, lease, payload, membership })
+    }
+
+    /// Joins again each time that the membership is lost.
+    #[compile_once]
+    pub(super) async fn stay(&self) -> Error {
+        self.membership.lost().await;
+        let mut denials = Denials::default();
+        loop {
+            let join = || self.group.join(&self.payload).lease(self.lease).into_future();
+            match denials.outlast(persist_while_full(join).await).await {
+                Ok(Some(membership)) => drop(membership.lost().await),
+                Ok(None) => {}
+                Err(error) => return error,
+            }
+        }
+    }
+
+    /// Returns the times of the newest process if they differ from those of this one.
+    pub(super) async fn other_times(&self) -> Result<Option<String>, Error> {
+        let members = persist_while_full(|| self.group.members()).await?;
+        let payloads = members.iter().map(|it| String::from_utf8_lossy(&it.payload).into_owned());
+        let newest = payloads.filter(|it| *it > self.payload).max();
+        let times = |payload: &str| payload.split_once(' ').map(|it| it.1.to_owned());
+        Ok(newest.and_then(|it| times(&it)).filter(|it| Some(it) != times(&self.payload).as_ref()))
+    }
+}
+
+/// Returns the number of a schedule's processes. Fails if one would ignore a pause or a trigger.
+pub(super) async fn count_controllable(client: &Client, name: &str) -> Result<usize, Error> {
+    let members = client.group(&format!("{PREFIX}{name}")).members().await?;
+    let mut payloads = members.iter().map(|it| String::from_utf8_lossy(&it.payload));
+    if payloads.all(|it| it.split(' ').next().is_some_and(|start| start.contains(CONTROLLABLE))) {
+        return Ok(members.len());
+    }
+    let message = format!("a process of an older release runs the schedule `{name}`");
+    Err(Error::new(ErrorKind::Unsupported, message)
+        .with_hint("upgrade or stop it, because it ignores pauses and triggers"))
+}

@@ -1,0 +1,151 @@
+//! The key in which a schedule keeps its last tick.
+
+use std::time::{Duration, SystemTime};
+
+use althing_client::Client;
+use althing_client::kv::{Entry, Write};
+use althing_engine_api::{Error, ErrorKind};
+use althing_macros::compile_once;
+use serde::{Deserialize, Serialize};
+
+use super::{Cron, pause, trigger};
+use crate::queue::operating::nearest;
+use crate::queue::retry::persist_while_full;
+
+/// The start of the name of each schedule's key, lock and group.
+pub(super) const PREFIX: &str = "althing/schedules/";
+/// The reason of a tick that has no outcome, and runs no more.
+pub(super) const ABANDONED: &str = "its process has ended";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Record {
+    pub(super) expression: String,
+    pub(super) zone: String,
+    /// No tick up to this Unix time may start.
+    pub(super) passed: u64,
+    /// The Unix time of the last tick that has run, and its machine.
+    pub(super) last: Option<(u64, String)>,
+    pub(super) outcome: Option<Result<(), String>>,
+    /// The ID of the message that the next tick waits for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) message: Option<String>,
+    /// The message of the last tick, and that of the one before.
+    pub(super) sent: [Option<Sent>; 2],
+    /// Why the tick before the last has failed.
+    pub(super) earlier_failure: Option<String>,
+    /// The Unix time at which the last tick has started, which can be long after it was due.
+    pub(super) started: Option<u64>,
+    pub(super) time_limit: Option<Duration>,
+    /// The ID of the last trigger whose tick has started.
+    pub(super) trigger: Option<u64>,
+    /// The Unix time at which the key was created. Older clients drop it.
+    pub(super) created: Option<u64>,
+    /// Tells a writer whether the write with an unknown outcome was its own.
+    nonce: u64,
+    /// Zero if the key does not exist.
+    #[serde(skip)]
+    revision: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Sent {
+    pub(super) queue: String,
+    pub(super) group: String,
+    pub(super) id: String,
+}
+
+impl Record {
+    /// Returns the stored record. If there is none, stores one by which no tick is missed yet.
+    pub(super) async fn read_or_start(
+        client: &Client,
+        key: &str,
+        cron: &Cron,
+    ) -> Result<Self, Error> {
+        let kv = client.kv();
+        loop {
+            if let Some(entry) = persist_while_full(|| kv.get(key)).await? {
+                return Self::decode(&entry);
+            }
+            let now = unix(althing_engine_api::clock::system_time());
+            let mut record = Self { passed: now, created: Some(now), ..Self::default() };
+            record.set_cron(cron);
+            if record.store(client, key).await? {
+                return Ok(record);
+            }
+        }
+    }
+
+    pub(super) fn start(&mut self, tick: SystemTime, machine: &str, cron: &Cron) {
+        let abandoned = self.last.as_ref().map(|_| ABANDONED.to_owned());
+        self.earlier_failure = self.outcome.take().map_or(abandoned, Result::err);
+        self.last = Some((unix(tick), machine.to_owned()));
+        self.started = Some(unix(althing_engine_api::clock::system_time()));
+        self.sent = [None, self.sent[0].take()];
+        self.message = None;
+        self.set_cron(cron);
+    }
+
+    pub(super) fn has_cron(&self, cron: &Cron) -> bool {
+        self.expression == cron.expression() && self.zone == cron.zone_name()
+    }
+
+    pub(super) fn set_cron(&mut self, cron: &Cron) {
+        (self.expression, self.zone) = (cron.expression().to_owned(), cron.zone_name().to_owned());
+    }
+
+    /// Writes the record unless another process has changed it since, and returns whether it did.
+    #[compile_once]
+    pub(super) async fn store(&mut self, client: &Client, key: &str) -> Result<bool, Error> {
+        self.nonce = rand::random();
+        let write = Write::put(key, serde_json::to_vec(self).expect("a record is JSON"));
+        let write =
+            if self.revision == 0 { write.if_absent() } else { write.if_revision(self.revision) };
+        let kv = client.kv();
+        let mut revision = persist_while_full(|| kv.write(write.clone())).await?;
+        if revision.is_none() {
+            // A repeated write fails if the first has taken effect.
+            let found =
+                persist_while_full(|| kv.get(key)).await?.as_ref().map(Self::decode).transpose()?;
+            revision = found.filter(|it| it.nonce == self.nonce).map(|it| it.revision);
+        }
+        Ok(revision.map(|revision| self.revision = revision).is_some())
+    }
+
+    pub(super) fn decode(entry: &Entry) -> Result<Self, Error> {
+        let record: Self = serde_json::from_slice(&entry.value).map_err(|error| {
+            Error::new(ErrorKind::Server, format!("the key `{}` holds no schedule", entry.key))
+                .with_hint("delete the schedule, or the key")
+                .with_source(error)
+        })?;
+        Ok(Self { revision: entry.revision, ..record })
+    }
+}
+
+pub(super) fn unix(time: SystemTime) -> u64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
+pub(super) fn time(unix: u64) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs(unix.min(u64::from(u32::MAX) << 4))
+}
+
+/// Forgets the last tick and the pause of a schedule.
+pub async fn delete(client: &Client, name: &str) -> Result<(), Error> {
+    check_exists(client, name).await?;
+    for key in [trigger::key(name), pause::key(name), format!("{PREFIX}{name}")] {
+        client.kv().delete(&key).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn check_exists(client: &Client, name: &str) -> Result<(), Error> {
+    let entries = client.kv().list(PREFIX).await?;
+    let names = entries.iter().map(|entry| &entry.key[PREFIX.len()..]);
+    if names.clone().any(|it| it == name) {
+        return Ok(());
+    }
+    let hint = nearest(name, names).map(|it| format!("did you mean `{it}`?"));
+    Err(Error::new(ErrorKind::NotFound, format!("the schedule `{name}` does not exist"))
+        .with_hint(hint.unwrap_or_else(|| "check the name and the engine's URL".to_owned())))
+}

@@ -1,0 +1,184 @@
+//! Schedules as a source of the worker.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use althing_client::{Guard, Loss, logging};
+use althing_engine_api::{Error, clock};
+use althing_macros::compile_once;
+use futures_util::StreamExt as _;
+use futures_util::stream::{BoxStream, try_unfold};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::peers::Peers;
+use super::record::{Record, Sent, time, unix};
+use super::turns::{Turn, wait_until};
+use super::{FINISH_TIMEOUT, Missed, Schedule};
+use crate::queue::retry::{Denials, persist_while_full};
+use crate::queue::rules::{overdue_reason, storable_reason};
+use crate::queue::{Message, Queue, check_message};
+use crate::work::roster::Source;
+use crate::work::{Ending, Failure, Finish, Interrupt, Limits, Run, Worker};
+
+/// How long before the next tick one without its lock is interrupted. Half of that is its time to
+/// clean up, and half allows for the clocks of other machines.
+const OVERLAP_MARGIN: Duration = Duration::from_secs(6);
+
+impl Schedule {
+    /// Passes each turn to `act`. With a `destination`, a turn waits for the message before it.
+    pub(super) async fn serve<F: Future<Output = Result<(), Error>>>(
+        &self,
+        worker: &Worker,
+        destination: Option<&Queue>,
+        stop: impl Future<Output = ()>,
+        act: impl Fn(Arc<Run>, Turn) -> F,
+    ) -> Result<(), Error> {
+        self.validate()?;
+        let mut stop = std::pin::pin!(stop);
+        let peers = tokio::select! {
+            biased;
+            () = &mut stop => return Ok(()),
+            () = worker.slots.draining() => return Ok(()),
+            peers = self.begin() => peers?,
+        };
+        let run = Run::new(worker, Source::new("schedule", self.name.clone()));
+        let turns = self.turns(worker, destination, &peers);
+        let start = |turn| act(run.clone(), turn);
+        tokio::select! {
+            error = peers.stay() => Err(error),
+            never = self.triggers.follow(&self.client) => match never {},
+            result = run.serve(&self.client, stop, turns, start) => result,
+        }
+    }
+
+    /// Stores the tick, runs it, and stores how it has ended.
+    pub(super) async fn run_tick(
+        &self,
+        run: Arc<Run>,
+        mut turn: Turn,
+        interrupt: Interrupt,
+        work: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), Error> {
+        let key = self.key();
+        let is_stored = tokio::select! {
+            is_stored = turn.record.store(&self.client, &key) => is_stored?,
+            () = run.interrupted() => false,
+        };
+        if is_stored {
+            turn.record.outcome = Some(self.attempt(&run, &mut turn, &interrupt, work).await);
+            if self.missed == Missed::Skip {
+                turn.record.passed = unix(self.skip_missed(time(turn.record.passed)));
+            }
+            let _ = timeout(FINISH_TIMEOUT, turn.record.store(&self.client, &key)).await;
+        }
+        turn.end().await;
+        Ok(())
+    }
+
+    pub(super) async fn send_tick(
+        &self,
+        mut turn: Turn,
+        queue: &Queue,
+        message: Message,
+    ) -> Result<(), Error> {
+        let due = self.cron.format(turn.tick.time);
+        // An extra tick can share its second with another tick, and is no duplicate of that.
+        let extra = turn.trigger.map(|it| format!("#{}", it.id)).unwrap_or_default();
+        let id = format!("{}@{due}{extra}", self.name);
+        // Messages with a delay are meant to wait beside each other.
+        turn.record.message = message.delay.is_zero().then(|| id.clone());
+        let (_, name) = queue.open().await?;
+        turn.record.sent[0] = Some(Sent {
+            queue: name.queue().to_owned(),
+            group: name.group().to_owned(),
+            id: id.clone(),
+        });
+        let message = message.id(id).header("tick", &due);
+        check_message(queue.guarantees().await?, &message)?;
+        // Without the lock, the next holder sends it.
+        if let Ok(sent) = turn.guard.run(persist_while_full(|| queue.send(message.clone()))).await {
+            sent?;
+            logging::info!(schedule = self.name, tick = due, "a tick is sent");
+            turn.record.outcome = Some(Ok(()));
+            turn.record.store(&self.client, &self.key()).await?;
+        }
+        turn.end().await;
+        Ok(())
+    }
+
+    fn turns<'a>(
+        &'a self,
+        worker: &'a Worker,
+        destination: Option<&'a Queue>,
+        peers: &'a Peers,
+    ) -> BoxStream<'a, Result<Turn, Error>> {
+        let next = move |(one_at_a_time, mut known): (Arc<Semaphore>, Option<Record>)| async move {
+            let mut denials = Denials::default();
+            loop {
+                let own = one_at_a_time.clone().acquire_owned().await.expect("it is never closed");
+                let turn = self.next_turn(worker, destination, peers, &mut known, own).await;
+                if let Some(turn) = denials.outlast(turn).await? {
+                    return Ok(Some((turn, (one_at_a_time, known))));
+                }
+            }
+        };
+        try_unfold((Arc::new(Semaphore::new(1)), None), next).boxed()
+    }
+
+    async fn attempt(
+        &self,
+        run: &Run,
+        Turn { guard, tick, record, .. }: &mut Turn,
+        interrupt: &Interrupt,
+        work: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), String> {
+        let schedule = &self.name;
+        let due = self.cron.format(tick.time);
+        logging::info!(schedule, tick = due, "a tick starts");
+        let span = logging::info_span!("tick", schedule, tick = due);
+        let deadline = self.time_limit.map(|limit| clock::now().saturating_add(limit));
+        let limits = Limits { lost: self.lost(guard, time(record.passed)), deadline };
+        let reason = match run.supervise(limits, interrupt, span, work).await {
+            Finish::Returned(Ok(())) => return Ok(()),
+            Finish::Returned(Err(error)) | Finish::Interrupted(Ending::TimeLimit, Some(error)) => {
+                error.to_string()
+            }
+            Finish::Panicked(message) => format!("the handler panicked: {message}"),
+            Finish::Interrupted(Ending::TimeLimit, None) => {
+                overdue_reason(self.time_limit.unwrap_or_default())
+            }
+            Finish::Interrupted(Ending::Lost, _) => "the lock was lost".to_owned(),
+            Finish::Interrupted(Ending::Stop, _) => "its worker has stopped".to_owned(),
+        };
+        let reason = storable_reason(&reason);
+        logging::warn!(schedule, tick = due, reason, "a tick has failed");
+        Err(reason)
+    }
+
+    /// Waits until another process could start a tick, and returns the time that is left.
+    ///
+    /// The stored record keeps everybody from starting this tick again. A tick therefore outlasts
+    /// its lock until the next one is due, and takes the lock again meanwhile.
+    #[compile_once]
+    async fn lost(&self, guard: &mut Guard, passed: SystemTime) -> Duration {
+        loop {
+            let loss = guard.lost().await;
+            let latest = self.cron.next_after(passed).map(|next| next - OVERLAP_MARGIN);
+            let latest = latest.filter(|it| *it > clock::system_time() && loss != Loss::Removed);
+            let Some(latest) = latest else { return guard.grace() };
+            logging::warn!(
+                schedule = self.name,
+                "the lock is lost; the tick may go on until the next"
+            );
+            tokio::select! {
+                biased;
+                () = wait_until(latest) => {
+                    let late = clock::system_time().duration_since(latest).unwrap_or_default();
+                    return (OVERLAP_MARGIN / 2).saturating_sub(late);
+                }
+                Ok(again) = self.lock() => *guard = again,
+            }
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! What an operator sees of a schedule.
+
+use std::time::{Duration, SystemTime};
+
+use althing_client::Client;
+use althing_client::kv::Entry;
+use althing_engine_api::engine::{Kind, Page};
+use althing_engine_api::{Error, ErrorKind, clock};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::time::timeout;
+
+use super::Cron;
+use super::pause::Pause;
+use super::record::{ABANDONED, PREFIX, Record, Sent, time};
+use super::trigger::Trigger;
+use crate::queue::{Feature, Found, GroupName, Queue, Stage};
+
+/// What a schedule has done last.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    /// The name of the schedule.
+    pub name: String,
+    /// The expression that is in force.
+    pub expression: String,
+    /// Its time zone.
+    pub zone: String,
+    /// The last tick that has run, and the host name of its machine.
+    pub last: Option<(SystemTime, String)>,
+    /// How that tick has ended. `None` while it runs. A sent tick fails with its message.
+    pub outcome: Option<Result<(), String>>,
+    /// The number of processes that run the schedule.
+    pub processes: usize,
+    /// Whether its ticks are skipped.
+    pub is_paused: bool,
+    /// Whether an extra tick waits to start.
+    pub is_triggered: bool,
+    /// The first tick that has not started. It is in the past if the schedule is behind.
+    pub due: Option<SystemTime>,
+    /// When the last tick has started.
+    pub started: Option<SystemTime>,
+    /// How long it may run.
+    pub time_limit: Option<Duration>,
+    /// The group and the ID of the message that it has sent.
+    pub message: Option<(GroupName, String)>,
+    /// Whether that message is not known to be done.
+    pub is_only_sent: bool,
+    /// Why the last tick with a known end has failed. It stays while the next one runs.
+    pub failure: Option<String>,
+}
+
+impl Status {
+    /// Returns its times, unless this version cannot read them.
+    pub fn cron(&self) -> Option<Cron> {
+        Cron::new(&self.expression).and_then(|it| it.zone(&self.zone)).ok()
+    }
+}
+
+/// Lists the schedules that have been started.
+pub async fn list(client: &Client) -> Result<Vec<Status>, Error> {
+    describe(client, client.kv().list(PREFIX).await?).await
+}
+
+/// Like [`list`], for one page of names.
+pub async fn list_page(client: &Client, page: &Page) -> Result<Vec<Status>, Error> {
+    let kv = client.kv();
+    let mut entries = Vec::new();
+    for listed in kv.list_keys(&page.under(PREFIX)).await? {
+        entries.extend(kv.get(&listed.key).await?);
+    }
+    describe(client, entries).await
+}
+
+async fn describe(client: &Client, entries: Vec<Entry>) -> Result<Vec<Status>, Error> {
+    const REQUESTS_MAX: usize = 8;
+    let describe = |entry: Entry| async move { describe_one(client, &entry).await };
+    stream::iter(entries).map(describe).buffered(REQUESTS_MAX).try_collect().await
+}
+
+async fn describe_one(client: &Client, entry: &Entry) -> Result<Status, Error> {
+    let record = Record::decode(entry)?;
+    let [sent, sent_before] = &record.sent;
+    let ending = match sent {
+        Some(sent) => ending_of(client, sent).await?,
+        None if record.last.is_some() && record.outcome.is_none() => {
+            is_abandoned(client, entry).await?.then(|| Err(ABANDONED.to_owned()))
+        }
+        None => record.outcome.clone(),
+    };
+    let failure = match (&ending, sent_before) {
+        (Some(ending), _) => ending.clone().err(),
+        (None, Some(before)) => ending_of(client, before).await?.and_then(Result::err),
+        (None, None) => record.earlier_failure,
+    };
+    let name = &entry.key[PREFIX.len()..];
+    let pause = Pause::read(client, name).await?;
+    let message = |it: &Sent| Some((GroupName::new(&it.queue, &it.group).ok()?, it.id.clone()));
+    let mut status = Status {
+        name: name.to_owned(),
+        expression: record.expression,
+        zone: record.zone,
+        last: record.last.map(|it| (time(it.0), it.1)),
+        is_only_sent: sent.is_some() && ending.is_none(),
+        outcome: ending.or(record.outcome),
+        processes: client.group(&entry.key).members().await?.len(),
+        is_paused: pause == Pause::Lasting,
+        is_triggered: Trigger::read(client, name)
+            .await?
+            .is_some_and(|it| Some(it.id) != record.trigger),
+        due: None,
+        started: record.started.map(time),
+        time_limit: record.time_limit,
+        message: sent.as_ref().and_then(message),
+        failure,
+    };
+    let passed = time(record.passed).max(pause.skips_until(clock::system_time()));
+    status.due = status.cron().and_then(|it| it.next_after(passed)).filter(|_| !status.is_paused);
+    Ok(status)
+}
+
+async fn is_abandoned(client: &Client, entry: &Entry) -> Result<bool, Error> {
+    let is_free = client.list_members(Kind::Lock, &entry.key).await.is_ok_and(|it| it.is_empty());
+    // A tick can end between the two reads, which changes the key.
+    Ok(is_free && client.kv().get(&entry.key).await?.as_ref() == Some(entry))
+}
+
+/// Returns how the message of a tick has ended. It can be on another engine, or forgotten.
+async fn ending_of(client: &Client, sent: &Sent) -> Result<Option<Result<(), String>>, Error> {
+    /// One failed attempt is an ordinary retry.
+    const FAILURES_MIN: u32 = 2;
+    /// A cluster reads the whole backlog ahead of an unfinished message.
+    const SEARCH_TIME: Duration = Duration::from_millis(200);
+    let queue = Queue::new(client, &sent.queue).group(&sent.group);
+    match queue.guarantees().await {
+        Ok(guarantees) if guarantees.supports(Feature::Peek) => {}
+        Err(error) if error.is_transient() => return Err(error),
+        _ => return Ok(None),
+    }
+    let found = match timeout(SEARCH_TIME, queue.find(&sent.id)).await {
+        Ok(Err(error)) if error.kind() == ErrorKind::Denied => None,
+        Ok(found) => found?,
+        Err(_) if queue.is_unfinished(&sent.id).await? => None,
+        Err(_) => queue.find(&sent.id).await?,
+    };
+    Ok(match found {
+        Some(Found::Done) => Some(Ok(())),
+        Some(Found::Stored(Stage::Dead, peeked)) => peeked.reason.map(Err),
+        Some(Found::Stored(_, peeked)) => {
+            peeked.attempt.filter(|it| it.number >= FAILURES_MIN).and_then(|it| it.error).map(Err)
+        }
+        _ => None,
+    })
+}

@@ -1,0 +1,326 @@
+//! Queues as a source of the worker.
+
+use std::convert::Infallible;
+use std::fmt;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_client::{Client, logging};
+use althing_engine_api::Error;
+use futures_util::StreamExt as _;
+use futures_util::stream::{BoxStream, try_unfold};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::sleep;
+
+use super::failure::Next;
+use super::roster::Source;
+use super::run::{Finish, Limits, Run, drained_error, spawned};
+use super::{Attempt, Ending, Failure, Interrupt, Worker};
+use crate::queue::retry::Denials;
+use crate::queue::{Consumer, Delivery, Settled};
+
+/// An attempt leaves a record once it has run this long.
+const LONG_ATTEMPT: Duration = Duration::from_secs(5);
+/// The least time between two counts of the messages that a rate holds back.
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A worker and the consumer that feeds it. [`Worker::consume`] creates it.
+#[derive(Debug)]
+#[must_use = "call `run` to start it"]
+pub struct Consuming {
+    worker: Worker,
+    pub(crate) consumer: Consumer,
+    pace: Pace,
+    confirms: bool,
+}
+
+/// When a source takes messages.
+#[derive(Clone, Debug, Default)]
+struct Pace {
+    idle_max: Option<Duration>,
+    demand: Option<Arc<Semaphore>>,
+}
+
+/// A message with a slot, and with what its admission has found.
+struct Offer<T> {
+    delivery: Delivery,
+    slot: OwnedSemaphorePermit,
+    admitted: T,
+}
+
+impl Consuming {
+    pub(super) fn new(worker: Worker, consumer: Consumer) -> Self {
+        Self { worker, consumer, pace: Pace::default(), confirms: false }
+    }
+
+    /// Returns once no attempt runs, and no message has been ready for this time.
+    pub const fn until_idle(mut self, time: Duration) -> Self {
+        self.pace.idle_max = Some(time);
+        self
+    }
+
+    /// Sets whether an attempt keeps its slot until the engine has its outcome. That is slower, but
+    /// a crash then repeats at most one message for each slot.
+    pub const fn confirm(mut self, confirms: bool) -> Self {
+        self.confirms = confirms;
+        self
+    }
+
+    /// Starts one attempt for each permit, for a language whose running task blocks the next.
+    #[doc(hidden)]
+    pub fn on_demand(mut self, demand: Arc<Semaphore>) -> Self {
+        self.pace.demand = Some(demand);
+        self
+    }
+
+    /// Runs `handler` as one Tokio task for each message, until the worker stops or is drained.
+    /// Then it closes the consumer. `Ok` completes a message, and a panic fails its attempt.
+    ///
+    /// Cancelling this call gives the running messages back without counting an attempt.
+    ///
+    /// # Errors
+    /// The engine keeps failing for another reason than being unreachable.
+    pub async fn run<F>(
+        self,
+        handler: impl Fn(Attempt) -> F + Send + Sync + 'static,
+    ) -> Result<(), Error>
+    where
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        self.run_admitted(|_| Ok(()), move |(), attempt| handler(attempt)).await
+    }
+
+    /// Like [`Self::run`]. A message for which `admit` fails ends that way, without its handler.
+    #[doc(hidden)]
+    pub async fn run_admitted<T: Send + 'static, F>(
+        self,
+        admit: impl Fn(&mut Delivery) -> Result<T, Failure> + Send + Sync + 'static,
+        handler: impl Fn(T, Attempt) -> F + Send + Sync + 'static,
+    ) -> Result<(), Error>
+    where
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        let Self { worker, consumer, pace, confirms } = self;
+        let run = Run::new(&worker, Source::new("queue", consumer.names()));
+        let handler = Arc::new(handler);
+        let start = |offer| spawned(attempt(run.clone(), offer, handler.clone(), confirms));
+        let offers = offers(&worker, &consumer, pace, admit);
+        let result = run.serve(&consumer.client, pending(), offers, start).await;
+        consumer.close().await;
+        result
+    }
+
+    /// Returns the connection of its consumer.
+    #[doc(hidden)]
+    pub const fn client(&self) -> &Client {
+        &self.consumer.client
+    }
+}
+
+impl Consumer {
+    /// Passes messages to `handler`, up to `concurrency` at a time, until an error or until this
+    /// call is cancelled. `Ok` completes a message, and `Err` retries it with that reason.
+    ///
+    /// Cancelling this call gives the running messages back without counting an attempt. A panic
+    /// fails its attempt. A handler is cancelled at its time limit, or if its lease is lost.
+    ///
+    /// The handlers can borrow from the caller, and share its thread. [`Worker::consume`] gives
+    /// each a Tokio task, and lets it reject or postpone.
+    ///
+    /// # Errors
+    /// An operator has [drained](crate::work::roster) this worker. See also [`Consumer::receive`].
+    pub async fn run<E: fmt::Display>(
+        &self,
+        concurrency: usize,
+        handler: impl AsyncFn(&Delivery) -> Result<(), E>,
+    ) -> Result<Infallible, Error> {
+        self.run_until(pending(), concurrency, handler).await?;
+        Err(drained_error())
+    }
+
+    /// Like [`Consumer::run`]. When `stop` resolves, it starts no more messages, and returns after
+    /// the running handlers have ended. Then [`close`](Consumer::close) the consumer.
+    ///
+    /// # Errors
+    /// See [`Consumer::receive`].
+    pub async fn run_until<E: fmt::Display>(
+        &self,
+        stop: impl Future<Output = ()>,
+        concurrency: usize,
+        handler: impl AsyncFn(&Delivery) -> Result<(), E>,
+    ) -> Result<(), Error> {
+        let worker = Worker::new(concurrency.try_into().unwrap_or(u32::MAX));
+        let run = Run::new(&worker, Source::new("queue", self.names()));
+
+        let offers = offers(&worker, self, Pace::default(), |_| Ok(()));
+        let start = |offer| borrowed_attempt(&run, offer, &handler);
+        run.serve(&self.client, stop, offers, start).await
+    }
+}
+
+async fn attempt<T, F: Future<Output = Result<(), Failure>>>(
+    run: Arc<Run>,
+    Offer { mut delivery, slot, admitted }: Offer<T>,
+    handler: Arc<impl Fn(T, Attempt) -> F>,
+    confirms: bool,
+) -> Result<(), Error> {
+    let interrupt = Interrupt::default();
+    let _closing = interrupt.close_on_drop();
+    let span = delivery.span();
+    let attempt = Attempt::new(&mut delivery, interrupt.clone());
+    let work = async { handler(admitted, attempt).await };
+    let finish = run.supervise(limits(&delivery), &interrupt, span, work).await;
+    conclude(&run, delivery, finish, confirms).await;
+    drop(slot);
+    Ok(())
+}
+
+async fn borrowed_attempt<E: fmt::Display>(
+    run: &Run,
+    Offer { delivery, slot, .. }: Offer<()>,
+    handler: &impl AsyncFn(&Delivery) -> Result<(), E>,
+) -> Result<(), Error> {
+    let interrupt = Interrupt::default();
+    let work = async { handler(&delivery).await.map_err(Failure::retry) };
+    let finish = run.supervise(limits(&delivery), &interrupt, delivery.span(), work).await;
+    conclude(run, delivery, finish, false).await;
+    drop(slot);
+    Ok(())
+}
+
+fn limits(delivery: &Delivery) -> Limits<impl Future<Output = Duration>> {
+    let lost = async {
+        tokio::select! {
+            rest = delivery.lease_lost() => return rest,
+            () = sleep(LONG_ATTEMPT) => delivery.record(None),
+        }
+        delivery.lease_lost().await
+    };
+    Limits { lost, deadline: delivery.deadline() }
+}
+
+/// Stores the outcome. An only attempt waits for that, or a crash of the next would leave it dead.
+async fn conclude(run: &Run, delivery: Delivery, finish: Finish<(), Failure>, confirms: bool) {
+    let note = |failure| run.activity.outcomes.add(&delivery, failure);
+    match &finish {
+        Finish::Returned(Ok(())) => note(None),
+        Finish::Returned(Err(Failure { next: Next::Retry(_) | Next::Reject, reason, .. }))
+        | Finish::Panicked(reason) => note(Some(reason)),
+        Finish::Interrupted(Ending::TimeLimit, _) => note(Some("it exceeded its time limit")),
+        _ => {}
+    }
+    let must_confirm = confirms || delivery.is_only_attempt();
+    if must_confirm && !matches!(finish, Finish::Interrupted(Ending::Lost, _)) {
+        let id = delivery.message().id.clone();
+        tokio::select! {
+            // Closing the consumer waits a bounded time for it.
+            () = run.interrupted() => {}
+            stored = settle(delivery, finish) => if let Err(error) = stored {
+                logging::warn!(id, error = error.message(), "an outcome may not be stored");
+            },
+        }
+    } else {
+        settle(delivery, finish).detach();
+    }
+}
+
+fn settle(delivery: Delivery, finish: Finish<(), Failure>) -> Settled {
+    match finish {
+        Finish::Returned(Ok(())) => delivery.done(),
+        Finish::Returned(Err(failure)) => fail(delivery, failure),
+        Finish::Panicked(message) => delivery.retry(format!("the handler panicked: {message}")),
+        Finish::Interrupted(Ending::Stop, _) => delivery.release(),
+        Finish::Interrupted(Ending::TimeLimit, Some(failure)) => {
+            fail(delivery, Failure { next: Next::Retry(None), ..failure })
+        }
+        Finish::Interrupted(Ending::TimeLimit | Ending::Lost, _) => delivery.give_up(),
+    }
+}
+
+fn fail(mut delivery: Delivery, Failure { next, reason, detail }: Failure) -> Settled {
+    delivery.labels.detail = detail;
+    match next {
+        Next::Retry(None) => delivery.retry(reason),
+        Next::Retry(Some(delay)) => delivery.retry_after(delay, reason),
+        Next::Reject => delivery.reject(reason),
+        Next::Postpone(delay) => delivery.postpone(delay, reason),
+        Next::Release => delivery.release(),
+    }
+}
+
+fn offers<'a, T: Send + 'static>(
+    worker: &'a Worker,
+    consumer: &'a Consumer,
+    pace: Pace,
+    admit: impl Fn(&mut Delivery) -> Result<T, Failure> + Send + Sync + 'static,
+) -> BoxStream<'a, Result<Offer<T>, Error>> {
+    if worker.slots.count > 1 {
+        consumer.isolate();
+    }
+    let receiver = Receiver { worker, consumer, pace, admit };
+    let next = |receiver: Receiver<'a, _>| async move {
+        Ok(receiver.next().await?.map(|offer| (offer, receiver)))
+    };
+    try_unfold(receiver, next).boxed()
+}
+
+/// Takes messages for free slots. Its end gives back those that are claimed ahead.
+struct Receiver<'a, A> {
+    worker: &'a Worker,
+    consumer: &'a Consumer,
+    pace: Pace,
+    admit: A,
+}
+
+impl<A> Receiver<'_, A> {
+    async fn next<T>(&self) -> Result<Option<Offer<T>>, Error>
+    where
+        A: Fn(&mut Delivery) -> Result<T, Failure>,
+    {
+        if let Some(demand) = &self.pace.demand {
+            let Ok(permit) = demand.acquire().await else { return Ok(None) };
+            permit.forget();
+        }
+        let mut denials = Denials::default();
+        loop {
+            self.worker.slots.free().await;
+            let Some(received) = denials.outlast(self.receive().await).await? else { continue };
+            let Some(mut delivery) = received else { return Ok(None) };
+            delivery.release_on_drop();
+            delivery.labels.machine = Some(self.worker.machine.clone());
+            match (self.admit)(&mut delivery) {
+                Ok(admitted) => {
+                    let Some(slot) = self.worker.slots.take(1).await else { continue };
+                    delivery.allow_cleanup(self.worker.cleanup);
+                    return Ok(Some(Offer { delivery, slot, admitted }));
+                }
+                Err(failure) => fail(delivery, failure).detach(),
+            }
+        }
+    }
+
+    /// Returns `None` if the worker has been idle for long enough.
+    async fn receive(&self) -> Result<Option<Delivery>, Error> {
+        let Some(mut idle_max) = self.pace.idle_max else {
+            return self.consumer.receive().await.map(Some);
+        };
+        loop {
+            let received = tokio::select! {
+                biased;
+                delivery = self.consumer.receive() => Some(delivery?),
+                () = self.consumer.holds_nothing() => self.consumer.receive_within(idle_max).await?,
+            };
+            if received.is_some() || !self.consumer.is_held_back().await? {
+                return Ok(received);
+            }
+            idle_max = idle_max.max(COUNT_INTERVAL);
+        }
+    }
+}
+
+impl<A> Drop for Receiver<'_, A> {
+    fn drop(&mut self) {
+        self.consumer.release_buffered();
+    }
+}
