@@ -13,6 +13,7 @@ pub mod indices;
 #[doc(hidden)]
 pub mod inputs;
 mod link;
+mod machine_states;
 #[doc(hidden)]
 pub mod needs;
 #[doc(hidden)]
@@ -22,6 +23,7 @@ mod pattern;
 pub mod pool;
 mod protocol;
 mod recording;
+mod relative_path;
 #[doc(hidden)]
 pub mod resources;
 #[doc(hidden)]

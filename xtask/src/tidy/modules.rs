@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{File, Finding};
 
 /// Each folder, and the path by which the code names it.
-const FOLDERS: [(&str, &str); 8] = [
+const FOLDERS: [(&str, &str); 9] = [
     ("crates/althing/src/", "crate::"),
     ("crates/cli/src/", "crate::"),
     ("crates/cli/src/commands/", "crate::commands::"),
     ("crates/client/src/", "crate::"),
+    ("crates/command-jobs/src/", "crate::"),
     ("crates/engines/src/", "crate::"),
     ("crates/tasks/src/", "crate::"),
     ("crates/transaction/src/", "crate::"),

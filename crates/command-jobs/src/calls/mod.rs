@@ -6,6 +6,7 @@
 
 mod dispatch;
 mod host;
+mod pooled;
 mod processes;
 mod protocol;
 mod remote;
@@ -25,11 +26,11 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::dispatch::{Site, dispatch};
+use self::dispatch::{Site, dispatch};
 pub use self::host::Host;
 use self::processes::Processes;
 pub use self::protocol::Parcel;
-pub(crate) use self::remote::Remote;
+use self::remote::Remote;
 pub use self::table::{Answer, Table};
 use crate::Warn;
 use crate::pool::{Pool, Seats, Sources};
@@ -110,7 +111,8 @@ impl Calls {
         let Some(status) = self.stop.run_until_cancelled(created(&job)).await.transpose()? else {
             return Ok(());
         };
-        let pool = Pool::for_calls(althing, self, &status);
+        let Settings { lease, warn, .. } = self.settings;
+        let pool = Pool::of(althing, self.clone(), &status, &self.seats, lease, warn);
         let here = async {
             if slots > 0 {
                 self.work_here(althing, &status, slots).await?;

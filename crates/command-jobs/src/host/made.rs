@@ -9,8 +9,8 @@ use std::time::SystemTime;
 use walkdir::{DirEntry, WalkDir};
 
 use super::workspace::Workspace;
-use crate::origin::way_to;
 use crate::pattern::Pattern;
+use crate::relative_path::relative_path;
 use crate::sent::base::PYTHON_CACHE;
 use crate::stored::Text;
 
@@ -43,7 +43,7 @@ impl Inventory {
         let folder = workspace.folder();
         let now = Self::of(workspace).0.into_iter();
         let changed = now.filter(|(path, stamp)| self.0.get(path) != Some(stamp));
-        Made { files: changed.map(|(path, _)| way_to(&path, &folder)).collect(), folder }
+        Made { files: changed.map(|(path, _)| relative_path(&path, &folder)).collect(), folder }
     }
 }
 

@@ -25,7 +25,6 @@ use tokio::sync::{OnceCell, watch};
 pub use self::blocks::{BlockSize, Blocks, Splitting};
 pub use self::cutter::Records;
 use self::paths::Rules;
-pub(crate) use self::paths::way_to;
 pub use self::printed::OutputFile;
 use self::printed::{Part, Parts};
 pub(crate) use self::returns::Attempt;

@@ -6,6 +6,7 @@
 use std::path::{Component, Path, PathBuf};
 
 use crate::Invalid;
+use crate::relative_path::relative_path;
 use crate::stored::{Description, Files, Input, Text, rows};
 use crate::template::{Label, Values};
 
@@ -98,7 +99,7 @@ impl Rules {
             }
             has_name |= matches!(part, Component::Normal(_));
         }
-        Ok(way_to(&whole, &self.start))
+        Ok(relative_path(&whole, &self.start))
     }
 
     fn relative(&self, path: &[u8]) -> Result<Text, Invalid> {
@@ -158,17 +159,9 @@ impl Files {
     }
 }
 
-/// Returns the relative path from the folder `start` to `path`.
-pub(crate) fn way_to(path: &Path, start: &Path) -> Text {
-    let common = path.iter().zip(start).take_while(|(own, start)| own == start).count();
-    let up = start.iter().skip(common).map(|_| "..".as_ref());
-    let relative = Text::of_path(PathBuf::from_iter(up.chain(path.iter().skip(common))));
-    if relative.0.is_empty() { Text::of_path(".") } else { relative }
-}
-
 /// Only the user knows which words of the command mean the path, and from which folder.
 fn absolute(path: &Path, start: &Path) -> Invalid {
-    let relative = way_to(path, start);
+    let relative = relative_path(path, start);
     Invalid::new(format!("{path:?} is absolute, and each task runs in a folder of its own"))
         .hint(format!("write {:?}, also in the command", relative.as_path()))
 }

@@ -8,14 +8,12 @@ mod login;
 mod program;
 mod reconnector;
 mod sbatch;
-mod seats;
 mod shell;
 mod slurm;
 mod work;
 
 use std::convert::Infallible;
 use std::future::pending;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -36,12 +34,13 @@ use tokio_util::sync::CancellationToken;
 pub use self::login::{Login, Logins};
 use self::reconnector::Reconnector;
 pub use self::sbatch::Sbatch;
-pub use self::seats::Seats;
-use self::seats::State;
-use self::shell::{Agent, Connection, Shell};
-use self::work::Work;
-use crate::calls::Calls;
+pub(crate) use self::shell::Agent;
+use self::shell::{Connection, Shell};
+use self::work::Commands;
+pub(crate) use self::work::{Briefed, Briefing, Work};
 use crate::link::{End, Link, Mode};
+pub use crate::machine_states::Seats;
+use crate::machine_states::State;
 use crate::protocol::{Ready, Setback};
 use crate::resources::{Resources, SlotCount};
 use crate::sent::Address;
@@ -64,7 +63,7 @@ pub struct Sources {
 
 pub struct Pool<'a> {
     althing: &'a Althing,
-    work: Work<'a>,
+    work: Box<dyn Work + 'a>,
     status: &'a Status,
     seats: &'a Seats,
     lease: Duration,
@@ -122,13 +121,28 @@ impl<'a> Pool<'a> {
         slots: SlotCount,
         warn: Warn,
     ) -> Self {
+        let work = Commands { assignment, submitter };
+        let pool =
+            Self::of(althing, work, &assignment.status, &submitter.seats, submitter.lease, warn);
+        Self { slots, ..pool }
+    }
+
+    /// Returns a pool whose machines run a task on each core.
+    pub(crate) fn of(
+        althing: &'a Althing,
+        work: impl Work + 'a,
+        status: &'a Status,
+        seats: &'a Seats,
+        lease: Duration,
+        warn: Warn,
+    ) -> Self {
         Self {
             althing,
-            work: Work::Commands(assignment, submitter),
-            status: &assignment.status,
-            seats: &submitter.seats,
-            lease: submitter.lease,
-            slots,
+            work: Box::new(work),
+            status,
+            seats,
+            lease,
+            slots: SlotCount::CORES,
             warn,
             setup: None,
             grace: Duration::ZERO,
@@ -157,27 +171,6 @@ impl<'a> Pool<'a> {
     pub const fn with_patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
-    }
-
-    pub(crate) fn for_calls(
-        althing: &'a Althing,
-        calls: &'a Arc<Calls>,
-        status: &'a Status,
-    ) -> Self {
-        Self {
-            althing,
-            work: Work::Calls(calls),
-            status,
-            seats: &calls.seats,
-            lease: calls.settings.lease,
-            slots: SlotCount::CORES,
-            warn: calls.settings.warn,
-            setup: None,
-            grace: Duration::ZERO,
-            patience: Duration::ZERO,
-            latest_size: AtomicU32::new(0),
-            stop: CancellationToken::new(),
-        }
     }
 
     /// Has the machines work until `stop` resolves, and then waits until they have cleaned up.
@@ -349,7 +342,7 @@ impl<'a> Pool<'a> {
         idle: Option<Duration>,
         has_crashed: impl Future<Output = bool> + Send + 'static,
     ) -> Result<Ending, Error> {
-        let start = self.work.brief(link, login.and_then(|it| it.cores), has_crashed);
+        let start = self.work.brief(link, login.and_then(|login| login.cores), has_crashed.boxed());
         let (briefed, ready) =
             match (self.stop.run_until_cancelled(start).await.transpose()?, login) {
                 (Some(Ok(started)), _) => started,
@@ -373,7 +366,7 @@ impl<'a> Pool<'a> {
         self.stop.run_until_cancelled(self.seats.first_answers(self.patience)).await;
 
         let status = self.status;
-        let work = briefed.dispatch(&member, status.id, &ready, self.stop.cancelled());
+        let work = briefed.dispatch(&member, status.id, &ready, &self.stop);
         let mut ending = None;
         tokio::select! {
             biased;

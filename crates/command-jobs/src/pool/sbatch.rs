@@ -12,9 +12,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::allocation::Allocation;
-use super::seats::State;
 use super::{Ending, Pool, slurm};
 use crate::Invalid;
+use crate::machine_states::State;
 use crate::resources::Resources;
 
 const SOURCE_NAME: &str = "Slurm";

@@ -51,7 +51,7 @@ pub(super) struct Shell {
 pub(super) type Connection = Join<BufReader<ChildStdout>, ChildStdin>;
 
 #[derive(Clone, Copy)]
-pub(super) enum Agent<'a> {
+pub(crate) enum Agent<'a> {
     /// This program, with arguments that need no quotes. The machine may have it at `path`.
     Own { arguments: &'a str, path: &'a str },
     /// Shell code that says `starting` itself.

@@ -3,89 +3,99 @@
 use std::sync::Arc;
 
 use althing::Error;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
+use tokio_util::sync::CancellationToken;
 
 use super::shell::Agent;
-use crate::calls::{self, Calls};
 use crate::host::AGENT_FLAG;
 use crate::link::Link;
 use crate::protocol::{Plan, Ready, Setback};
 use crate::worker::{Assignment, Contact, Member, Remote, Site, Submitter};
 
-#[derive(Clone, Copy)]
-pub(super) enum Work<'a> {
-    Commands(&'a Assignment, &'a Submitter),
-    Calls(&'a Arc<Calls>),
-}
+/// A kind of tasks.
+pub(crate) trait Work {
+    /// Returns the process that runs them on a machine.
+    fn agent(&self) -> Agent<'_>;
 
-/// A machine that is ready for the work.
-pub(super) enum Briefed<'a> {
-    Commands(&'a Assignment, Arc<Remote>),
-    Calls(&'a Arc<Calls>, Arc<calls::Remote>),
-}
+    /// Returns the name under which workers find the submitter.
+    fn meeting_name(&self) -> String;
 
-impl<'a> Work<'a> {
-    pub(super) fn agent(self) -> Agent<'a> {
-        match self {
-            Self::Commands(..) => Agent::Own { arguments: AGENT_FLAG, path: "" },
-            Self::Calls(calls) => Agent::Installed(&calls.settings.agent),
-        }
-    }
-
-    pub(super) fn meeting_name(self) -> String {
-        match self {
-            Self::Commands(assignment, _) => assignment.meeting_name(),
-            Self::Calls(calls) => calls::meeting_name(&calls.settings.name),
-        }
-    }
-
-    /// The outer error is the engine's. `cores` replaces the number that the machine finds.
-    pub(super) async fn brief(
-        self,
+    /// Prepares the machine at `link`. `cores` replaces the number that the machine finds.
+    fn brief(
+        &self,
         link: Link,
         cores: Option<u32>,
-        has_crashed: impl Future<Output = bool> + Send + 'static,
-    ) -> Result<Result<(Briefed<'a>, Ready), Setback>, Error> {
-        Ok(match self {
-            Self::Commands(assignment, submitter) => {
-                let plan = Plan { cores, ..assignment.plan().await? };
-                let started = Remote::start(link, plan, submitter, has_crashed).await;
-                started.map(|(remote, ready)| (Briefed::Commands(assignment, remote), ready))
-            }
-            Self::Calls(calls) => {
-                let started = calls::Remote::start(link, calls, cores, has_crashed).await;
-                started.map(|(remote, ready)| (Briefed::Calls(calls, remote), ready))
-            }
+        has_crashed: BoxFuture<'static, bool>,
+    ) -> LocalBoxFuture<'_, Briefing<'_>>;
+}
+
+/// The outer error is the engine's, and the inner one the machine's.
+pub(crate) type Briefing<'a> = Result<Result<(Box<dyn Briefed + 'a>, Ready), Setback>, Error>;
+
+/// A machine that is ready for the work.
+pub(crate) trait Briefed {
+    fn contact(&self) -> &Contact;
+
+    /// Passes on the tasks of the `job` until it has stopped, the slots drain or `stop` is
+    /// cancelled.
+    fn dispatch<'a>(
+        &'a self,
+        member: &'a Arc<Member>,
+        job: u32,
+        ready: &'a Ready,
+        stop: &'a CancellationToken,
+    ) -> LocalBoxFuture<'a, Result<(), Error>>;
+}
+
+pub(super) struct Commands<'a> {
+    pub(super) assignment: &'a Assignment,
+    pub(super) submitter: &'a Submitter,
+}
+
+struct HostOfCommands<'a> {
+    assignment: &'a Assignment,
+    remote: Arc<Remote>,
+}
+
+impl Work for Commands<'_> {
+    fn agent(&self) -> Agent<'_> {
+        Agent::Own { arguments: AGENT_FLAG, path: "" }
+    }
+
+    fn meeting_name(&self) -> String {
+        self.assignment.meeting_name()
+    }
+
+    fn brief(
+        &self,
+        link: Link,
+        cores: Option<u32>,
+        has_crashed: BoxFuture<'static, bool>,
+    ) -> LocalBoxFuture<'_, Briefing<'_>> {
+        let Self { assignment, submitter } = *self;
+        Box::pin(async move {
+            let plan = Plan { cores, ..assignment.plan().await? };
+            let started = Remote::start(link, plan, submitter, has_crashed).await;
+            Ok(started.map(|(remote, ready)| {
+                (Box::new(HostOfCommands { assignment, remote }) as _, ready)
+            }))
         })
     }
 }
 
-impl Briefed<'_> {
-    pub(super) fn contact(&self) -> &Contact {
-        match self {
-            Self::Commands(_, remote) => &remote.contact,
-            Self::Calls(_, remote) => &remote.contact,
-        }
+impl Briefed for HostOfCommands<'_> {
+    fn contact(&self) -> &Contact {
+        &self.remote.contact
     }
 
-    /// Passes on the tasks of the `job` until it has stopped, the slots drain or `stop` resolves.
-    pub(super) async fn dispatch(
-        &self,
-        member: &Arc<Member>,
-        job: u32,
-        ready: &Ready,
-        stop: impl Future<Output = ()>,
-    ) -> Result<(), Error> {
-        match self {
-            Self::Commands(assignment, remote) => {
-                member.dispatch(assignment, Site::Linked(remote.clone()), ready, stop).await
-            }
-            Self::Calls(calls, remote) => {
-                let site = calls::Site::Linked(remote.clone());
-                tokio::select! {
-                    result = calls::dispatch(calls, member, job, site) => result,
-                    never = remote.forget_deleted() => match never {},
-                }
-            }
-        }
+    fn dispatch<'a>(
+        &'a self,
+        member: &'a Arc<Member>,
+        _: u32,
+        ready: &'a Ready,
+        stop: &'a CancellationToken,
+    ) -> LocalBoxFuture<'a, Result<(), Error>> {
+        let site = Site::Linked(self.remote.clone());
+        Box::pin(member.dispatch(self.assignment, site, ready, stop.cancelled()))
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::{Assignment, Member};
-use crate::pool::Seats;
+use crate::machine_states::Seats;
 
 /// How long a reading is used.
 const READING_AGE_MAX: Duration = Duration::from_millis(500);

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 const TRIES_MAX: u32 = 5;
 const ANSWER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// The state of each machine of a pool, for its workers and for the user.
 #[derive(Default)]
 pub struct Seats {
     /// That of each source of machines, by name.
@@ -19,7 +20,7 @@ pub struct Seats {
     links: Mutex<BTreeMap<String, usize>>,
 }
 
-pub(super) enum State {
+pub(crate) enum State {
     Starting,
     Working,
     /// Slurm has yet to grant a machine.
@@ -101,11 +102,11 @@ impl Seats {
         let _ = timeout(patience, answers).await;
     }
 
-    pub(super) fn is_starting(&self, name: &str) -> bool {
+    pub(crate) fn is_starting(&self, name: &str) -> bool {
         matches!(self.states.lock().get(name), Some(State::Starting))
     }
 
-    pub(super) fn set(&self, name: &str, state: State) {
+    pub(crate) fn set(&self, name: &str, state: State) {
         self.states.lock().insert(name.to_owned(), state);
     }
 
