@@ -18,7 +18,7 @@ use crate::process::{Local, Process, lock};
 use crate::queue::Consumers;
 
 /// Returns the URL of an engine's name, with TLS and the login. `engine` can also be the URL of
-/// `ALTHING_ENGINE` in Althing's spelling. Without it, the variables and the file decide.
+/// `ALTHING_ENGINE`. Without it, the variables and the file decide.
 #[pyfunction]
 pub(crate) fn exported_url(engine: Option<&str>) -> PyResult<String> {
     let resolver = Resolver::from_environment();
@@ -32,6 +32,12 @@ pub(crate) fn exported_url(engine: Option<&str>) -> PyResult<String> {
         None => resolver.choose(Need::Engine).and_then(|store| store.ok_or_else(unnamed)),
     };
     Ok(store.and_then(|store| resolver.secure(store)).map_err(raise)?.secret_url())
+}
+
+/// Returns Althing's form of a URL of SQLAlchemy or redis-py.
+#[pyfunction]
+pub(crate) fn translate_url(text: &str) -> PyResult<String> {
+    althing::resolver::translate_url(text).map_err(raise)
 }
 
 /// A value that each process creates for itself.

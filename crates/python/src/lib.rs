@@ -39,7 +39,7 @@ mod _althing {
     use crate::{
         call::{Call, Notifier},
         claim::{Guard, Resource},
-        connection::{Connection, exported_url},
+        connection::{Connection, exported_url, translate_url},
         feeder::Feeder,
         fork::{after_fork, before_fork},
         gossip::{Gossip, Remote},

@@ -61,15 +61,18 @@ def test_an_engine_of_the_command_is_refused(url: str) -> None:
         althing.connect(url)
 
 
-@pytest.mark.parametrize(
-    ("url", "hint"),
-    [("sqlite:///{}", "`sqlite:{}` or"), ("mariadb+pymysql://127.0.0.1:1/{}", "`mysql:` instead")],
-)
-def test_the_command_says_what_to_write(url: str, hint: str, name: str, tmp_path: Path) -> None:
-    for words in (["outbox", "init", "--from"], ["locks", "--engine"]):
-        command = [servers.COMMAND, *words, url.format(name)]
-        ran = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
-        assert (ran.returncode, hint.format(name) in ran.stderr) == (2, True), ran.stderr
+@pytest.mark.parametrize("words", [["outbox", "init", "--from"], ["locks", "--engine"]])
+def test_the_command_takes_the_same_urls(words: list[str], name: str, tmp_path: Path) -> None:
+    def run(url: str) -> subprocess.CompletedProcess[str]:
+        command = [servers.COMMAND, *words, url]
+        return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+
+    althing.connect(f"sqlite:{tmp_path}/a.db").close()
+    taken = run(f"sqlite+aiosqlite:///{tmp_path}/a.db")
+    assert taken.returncode == 0, taken.stderr
+
+    refused = run(f"sqlite:///{name}")
+    assert (refused.returncode, f"`sqlite:{name}` or" in refused.stderr) == (2, True)
 
 
 def test_the_variables_name_the_store_as_for_the_command(

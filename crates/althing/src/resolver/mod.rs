@@ -16,6 +16,7 @@
 
 mod access;
 mod engines_file;
+mod foreign_url;
 mod secret;
 mod store;
 #[cfg(test)]
@@ -26,6 +27,8 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 pub use engines_file::EnginesFile;
+#[doc(hidden)]
+pub use foreign_url::translate_url;
 pub use store::Store;
 
 use crate::{Error, ErrorKind};

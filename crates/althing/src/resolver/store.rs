@@ -8,7 +8,7 @@ use std::{fmt, io};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
 use super::secret::Secret;
-use super::{in_home, invalid, trim};
+use super::{in_home, invalid, translate_url, trim};
 use crate::{EngineUrl, Error, Host, PasswordSource};
 
 const CLUSTER_PORT: u16 = 2379;
@@ -36,12 +36,15 @@ pub struct Store {
 }
 
 impl Store {
-    /// Parses an engine's URL. `origin` is the flag or variable that has it.
+    /// Parses an engine's URL, which can also be that of SQLAlchemy or redis-py. `origin` is the
+    /// flag or variable that has it.
     ///
     /// # Errors
     /// The URL is invalid.
     pub fn from_url(text: &str, origin: &'static str) -> Result<Self, Error> {
+        let text = &translate_url(text)?;
         let url: EngineUrl = text.parse()?;
+
         let (_, rest) = trim(text).split_once(':').unwrap_or_default();
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
         let authority = location.strip_prefix("//").and_then(|rest| rest.split('/').next());

@@ -115,3 +115,21 @@ fn a_printed_store_has_no_secret() {
         assert_eq!(store.to_string(), format!("{name} (--engine)"));
     }
 }
+
+#[test]
+fn the_urls_of_other_libraries_name_the_same_store() {
+    check(
+        Need::Engine,
+        "ALTHING_ENGINE=postgresql+psycopg://u:p@a/shop?sslmode=disable => \
+            postgres://u:p@a/shop?sslmode=disable
+        --engine=postgresql://a => postgresql://a
+        --engine=MariaDB+pymysql://a/b?charset=utf8mb4&unix_socket=/s => mysql://a/b?socket=/s
+        --engine=sqlite+aiosqlite:////a.db => sqlite:////a.db
+        --engine=pyamqp://a => amqp://a
+        --engine=redis://a?db=5&decode_responses=True => redis://a/5
+        --engine=valkey://a:1/1?db=5 => valkey://a:1/5
+        --engine=rediss://a?ssl_ca_certs=c&socket_timeout=1 => rediss://a?ca=c
+        --engine=unix://:p@/run/redis?db=5 => redis://:p@/5?socket=/run/redis
+        --engine=postgres://u:***@a => !in place of its password",
+    );
+}
