@@ -188,9 +188,7 @@ mod mysql {
 
 #[cfg(feature = "sqlx")]
 mod with_sqlx {
-    use sqlx::{
-        AssertSqlSafe, MySql, MySqlConnection, PgConnection, Postgres, Row as _, Transaction,
-    };
+    use sqlx::{AssertSqlSafe, PgConnection, Postgres, Row as _, Transaction};
 
     use super::{Dialect, Error, Executor, Parameter, async_trait, check_echo, statement_error};
 
@@ -234,8 +232,11 @@ mod with_sqlx {
     executors! {
         PgConnection, PgConnection, Postgres;
         Transaction<'_, Postgres>, PgConnection, Postgres;
-        MySqlConnection, MySqlConnection, MySql;
-        Transaction<'_, MySql>, MySqlConnection, MySql;
+    }
+    #[cfg(feature = "sqlx-mysql")]
+    executors! {
+        sqlx::MySqlConnection, sqlx::MySqlConnection, MySql;
+        Transaction<'_, sqlx::MySql>, sqlx::MySqlConnection, MySql;
     }
 
     fn convert(error: sqlx::Error) -> Error {

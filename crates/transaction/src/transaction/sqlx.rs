@@ -4,11 +4,10 @@ use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 use futures_util::stream::StreamExt as _;
 use sqlx::error::DatabaseError;
-use sqlx::mysql::MySqlDatabaseError;
 use sqlx::postgres::{PgDatabaseError, PgSeverity};
 use sqlx::{
-    AssertSqlSafe, ConnectOptions as _, Decode, Either, Executor, MySql, MySqlConnection,
-    PgConnection, Pool, Postgres, Row as _,
+    AssertSqlSafe, ConnectOptions as _, Decode, Either, Executor, PgConnection, Pool, Postgres,
+    Row as _,
 };
 
 use super::connection::{Connection, LastResultSet, StatementError};
@@ -72,16 +71,17 @@ impl Connection for PgConnection {
     }
 }
 
+#[cfg(feature = "sqlx-mysql")]
 #[async_trait]
-impl Connection for MySqlConnection {
+impl Connection for sqlx::MySqlConnection {
     const DIALECT: Dialect = Dialect::MySql;
 
     async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
         let code = |error: &dyn DatabaseError| {
-            let error = error.try_downcast_ref::<MySqlDatabaseError>()?;
+            let error = error.try_downcast_ref::<sqlx::mysql::MySqlDatabaseError>()?;
             Some(error.number().to_string())
         };
-        run::<MySql, Vec<u8>>(self, statements, code).await
+        run::<sqlx::MySql, Vec<u8>>(self, statements, code).await
     }
 
     fn is_closed(&self) -> bool {
