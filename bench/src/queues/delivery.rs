@@ -86,6 +86,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 }
 
 /// Returns the milliseconds of each message, and of a bare write before each.
+#[expect(deprecated, reason = "the recorded figures are those of this call")]
 pub(super) async fn measure(
     url: &str,
     queue: &str,

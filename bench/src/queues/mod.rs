@@ -204,6 +204,7 @@ async fn library(queue: &Queue, plan: &Plan) -> Result<[f64; 2]> {
 }
 
 /// Consumes until every outcome is stored. Returns when the first message came.
+#[expect(deprecated, reason = "the recorded figures are those of this call")]
 async fn consume(queue: &Queue, plan: &Plan) -> Result<Instant> {
     let consumer = queue.consumer().prefetch(plan.batch).start().await?;
     let count = Cell::new(0);

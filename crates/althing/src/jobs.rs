@@ -20,9 +20,9 @@
 
 pub use althing_work::jobs::{
     Attachment, Failed, Finished, Halt, HaltOn, Job, Limits, Options, Phase, Results, Slots,
-    Status, Submitted, Task, Threshold, Worker, is_job_queue, roster,
+    Status, Submitted, Task, Threshold, Worker, roster,
 };
 
 // Only the command and Python need these.
 #[doc(hidden)]
-pub use althing_work::jobs::{CONFLICT_HINT, Crashes, Gate, is_job_name};
+pub use althing_work::jobs::{CONFLICT_HINT, Crashes, Gate, is_job_name, is_job_queue};

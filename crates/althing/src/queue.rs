@@ -21,10 +21,12 @@
 #[doc(inline)]
 pub use althing_engine_api::queue as engine;
 pub use althing_tasks::tasks::Cause;
-pub use althing_work::queue::{
-    Consumer, ConsumerBuilder, Delivery, Queue, Sent, Settled, headline,
-};
+pub use althing_work::queue::{Consumer, ConsumerBuilder, Delivery, Queue, Sent, Settled};
 pub use engine::{
     AttemptRecord, Control, Counts, Feature, Found, GroupName, Message, Peeked, Policy,
     QueueGuarantees, Record, Stage, State,
 };
+
+// Only the command needs this.
+#[doc(hidden)]
+pub use althing_work::queue::headline;

@@ -30,8 +30,8 @@
 //! # }
 //! ```
 
-pub use althing_tasks::tasks::{Handlers, Sending, Task, Tasks, describe};
+pub use althing_tasks::tasks::{Handlers, Sending, Task, Tasks};
 
-// Only Python needs this.
+// Only the command and Python need these.
 #[doc(hidden)]
-pub use althing_tasks::tasks::Registry;
+pub use althing_tasks::tasks::{Registry, describe};

@@ -112,6 +112,7 @@ async fn the_sources_of_a_worker_share_its_slot_its_row_and_its_drain() -> Resul
 }
 
 #[tokio::test(start_paused = true)]
+#[expect(deprecated, reason = "released programs use `Consumer::run`")]
 async fn a_borrowing_handler_can_be_spawned_and_outlasts_a_panic() -> Result<(), Error> {
     let queue = Althing::in_memory().queue("mail");
     queue.send_all(["bad", "good"]).await?;
@@ -160,6 +161,7 @@ async fn a_private_store_follows_the_paused_clock() -> Result<(), Error> {
 }
 
 #[tokio::test(start_paused = true)]
+#[expect(deprecated, reason = "released programs use `Consumer::run`")]
 async fn an_only_attempt_keeps_its_slot_until_its_outcome_is_stored() -> Result<(), Error> {
     let queue = Althing::in_memory().queue("payments");
     queue.send("first").await?;

@@ -144,6 +144,7 @@ async fn produce(queue: &Queue, path: &Path, report: &impl Fn(String)) -> Result
     Ok(())
 }
 
+#[expect(deprecated, reason = "released programs use `Consumer::run`")]
 async fn apply(consumer: ConsumerBuilder, report: &impl Fn(String)) -> Result<(), Error> {
     let handler = async |delivery: &Delivery| {
         sleep(Duration::from_millis(2)).await;
@@ -154,6 +155,7 @@ async fn apply(consumer: ConsumerBuilder, report: &impl Fn(String)) -> Result<()
 }
 
 /// Kills this process at the message `killer`. Until a crash, the others are running then.
+#[expect(deprecated, reason = "released programs use `Consumer::run`")]
 async fn crash(consumer: ConsumerBuilder, report: &impl Fn(String)) -> Result<(), Error> {
     let handler = async |delivery: &Delivery| {
         sleep(Duration::from_millis(500)).await;

@@ -26,6 +26,7 @@ async fn refuses(context: &Context, feature: Feature, message: Message) -> bool 
 }
 
 /// Runs `handler` on all consumers until `is_over`, and stores the outcomes.
+#[expect(deprecated, reason = "released programs use `Consumer::run`")]
 async fn consume(
     consumers: Vec<Consumer>,
     handler: impl AsyncFn(usize, &Delivery) -> Result<(), &'static str>,
@@ -328,6 +329,7 @@ pub(super) async fn a_poison_message_ends_among_the_dead_and_is_replayed(context
     context.expect_counts(&queue, Counts { done: 2, ..Counts::default() }).await;
 }
 
+#[expect(deprecated, reason = "released programs use `Consumer::run`")]
 pub(super) async fn a_stop_costs_no_attempt_and_a_panic_only_its_own(context: Context) {
     let queue = context.queue().await;
     send(&queue, ["healthy", "panics"]).await;

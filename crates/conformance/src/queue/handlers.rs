@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::{BRIEFLY, Context, kind, receive, receives_nothing, send, start, text};
 use crate::suite::does_not_apply;
 
+#[expect(deprecated, reason = "released programs use `Consumer::run`")]
 pub(super) async fn a_time_limit_frees_the_key_of_a_hung_handler(context: Context) {
     let queue = context.queue().await;
     send(&queue, ["hangs", "blocks", "next"].map(|it| Message::new(it).key("k"))).await;
@@ -41,6 +42,7 @@ pub(super) async fn a_time_limit_frees_the_key_of_a_hung_handler(context: Contex
     assert!(dead.len() == 2 && dead.iter().all(|it| is_overdue(&it.reason)), "{dead:?}");
 }
 
+#[expect(deprecated, reason = "released programs use `Consumer::run`")]
 pub(super) async fn a_graceful_stop_finishes_what_runs_and_costs_no_attempt(context: Context) {
     let queue = context.queue().await;
     send(&queue, ["a", "b", "c", "d"]).await;
@@ -121,6 +123,7 @@ pub(super) async fn a_rate_holds_across_consumers(context: Context) {
     assert!(began.elapsed() > 10 * INTERVAL, "{:?}", began.elapsed());
 }
 
+#[expect(deprecated, reason = "released programs use `Consumer::run`")]
 pub(super) async fn a_limit_of_running_messages_holds_across_consumers(context: Context) {
     const COUNT: usize = 30;
     let queue = context.queue().await;

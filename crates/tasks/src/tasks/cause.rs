@@ -16,7 +16,7 @@ const NO_RECORD: &str = "no error is recorded, as after a crash of the worker";
 pub struct Cause {
     /// The name of the task, if the message is one.
     pub task: Option<String>,
-    /// See [`headline`].
+    /// The one line of the reason that says the most.
     pub headline: String,
     /// What similar failures share: the type of the error, or its text without numbers and names.
     pub kind: String,

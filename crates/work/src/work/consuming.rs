@@ -130,6 +130,8 @@ impl Consumer {
     ///
     /// # Errors
     /// An operator has [drained](crate::work::roster) this worker. See also [`Consumer::receive`].
+    #[deprecated(since = "0.3.0", note = "use `Worker::consume`")]
+    #[expect(deprecated, reason = "both forms stay")]
     pub async fn run<E: fmt::Display>(
         &self,
         concurrency: usize,
@@ -144,6 +146,7 @@ impl Consumer {
     ///
     /// # Errors
     /// See [`Consumer::receive`].
+    #[deprecated(since = "0.3.0", note = "use `Worker::consume`")]
     pub async fn run_until<E: fmt::Display>(
         &self,
         stop: impl Future<Output = ()>,
