@@ -1,6 +1,9 @@
 //! Queues on message brokers, which have no locks and no keys. Each has a cargo feature.
 //!
 //! This crate is an implementation detail: programs depend on `althing`.
+//!
+//! On a topic, exchange or subject that the URL names, an engine stores no state: `broker/existing`
+//! keeps attempts and order in the consumer's memory.
 
 #[cfg(feature = "amqp")]
 mod amqp;

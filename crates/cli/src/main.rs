@@ -2,6 +2,13 @@
 //!
 //! [`command_line`] names the [`commands`], and these use the other modules. No module uses one
 //! above it, which `cargo xtask tidy` checks.
+//!
+//! # Reading this crate
+//!
+//! What several commands share lies beside the folder `commands`. `store.rs` has the flags that
+//! choose a store, `commands/jobs` the flags and output of jobs, and `commands/etcd/recovery.rs`
+//! prepares a node's data folder. `command_line/grammar_tests.rs` holds the words of all commands
+//! to the tables of `docs/reference/command-line.md`.
 
 mod client;
 mod command_line;

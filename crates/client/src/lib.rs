@@ -4,6 +4,12 @@
 //!
 //! This crate is not for direct use, and its items can change in any release. Programs depend on
 //! `althing`, which re-exports it.
+//!
+//! # Reading this crate
+//!
+//! The contract of a lock is `engine/access.rs` of `althing-engine-api`. `locks/active_claim.rs`
+//! waits for a grant, and `session.rs` renews its lease. `reconcile.rs` compares the claims with
+//! the server's at each renewal.
 
 mod background;
 mod client;

@@ -1,6 +1,21 @@
 //! The jobs of `althing run`, from their inputs to their stored results. It prints nothing.
 //!
 //! This crate is an implementation detail of the command, the console and the Python package.
+//!
+//! A command receives an input only as data. The crate parses no flag.
+//!
+//! # Reading this crate
+//!
+//! - A job: `inputs` makes the tasks, `history` finds those of earlier runs, `template` puts an
+//!   input into a command, `worker` holds the task, and `host` runs it within the machine's
+//!   `resources`. `stored.rs` is what passes through the engine.
+//! - Another machine: `protocol.rs` has what a worker and a host say over a `link`. `pool` gets the
+//!   links from ssh, Slurm or `althing work`. Under an ssh link, a `session` outlasts its
+//!   connections, and `worker/remote_runs.rs` keeps a command beyond its lease.
+//!   `crates/testbed/hosts.sh` starts hosts for tests.
+//! - Data: `origin` has the submitter's files and blocks, and `sent` those of `--send`.
+//! - Python's executor: `calls` takes a pickled call to a process, here or over a link of the
+//!   `pool`.
 
 #[doc(hidden)]
 pub mod calls;

@@ -2,6 +2,9 @@
 //! URLs.
 //!
 //! Programs depend on `althing`, which re-exports these items.
+//!
+//! `support` has what engines and brokers share. Its `login.rs` gives each connection its password,
+//! and decides when a refusal is an outage.
 
 pub mod backoff;
 pub mod boxed;

@@ -2,6 +2,17 @@
 //!
 //! This crate is an implementation detail: programs depend on `althing`. [`open`] returns an engine
 //! for a URL. The public modules hold the connections and stores that transactions use.
+//!
+//! # Reading this crate
+//!
+//! - An engine stores wait queues and messages, and `memory` is the plainest. One shared rule
+//!   decides which member holds a resource, except for PostgreSQL's advisory locks. `idle.rs`
+//!   decides when an idle consumer asks again.
+//! - `redis/server.rs` repeats a script after a failover only if no node has executed it.
+//! - `sql/pool.rs` and `slots.rs` bound the connections. `primary.rs` beside them chooses the
+//!   server, from what each driver's `role.rs` finds.
+//! - `sql/migrations.rs` has the rules for changing a table or routine in a user's database.
+//!   `requests.rs` and `message_requests.rs` list the calls.
 
 #[cfg(feature = "etcd")]
 pub mod etcd;

@@ -6,6 +6,11 @@
 //!
 //! The path of a put on the leader: client socket → [`Handle::propose`] → driver → log thread and
 //! peers in parallel → driver, once a quorum has stored it → keyspace → client.
+//!
+//! # Reading this crate
+//!
+//! `node/startup.rs` starts a node, and every listener reads `life.rs`. `application` is the
+//! keyspace as the runtime sees it. `docs/internals/server.md` follows a write and a read.
 
 mod application;
 mod background;

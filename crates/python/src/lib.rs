@@ -4,6 +4,17 @@
 //! Every operation is a task on a runtime of this process, and returns a `Call` that a
 //! thread or an event loop waits for. The runtime's threads never run Python code, so neither a
 //! closed event loop nor the interpreter's exit can disturb them.
+//!
+//! # Reading this crate
+//!
+//! Leases, retries and draining stay in the library. The package names and versions its functions,
+//! and supervises its worker's processes.
+//!
+//! - `tasks/_calling.py` runs every task within its hooks, and `_sequel.py` builds flows from IDs
+//!   and keys.
+//! - For the executor, `_run.py` has the futures, and `_tenure.py` the name and the earlier
+//!   results. A call travels by `_json_calls.py`, or by `_pool`, which pickles it.
+//! - `build_hook.py` compiles the module and the command for the root's `pyproject.toml`.
 
 mod call;
 mod claim;

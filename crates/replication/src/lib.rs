@@ -4,6 +4,12 @@
 //! ```no_run
 #![doc = include_str!("../examples/counter.rs")]
 //! ```
+//!
+//! # Reading this crate
+//!
+//! `runtime` replicates any application: `driver.rs` calls the trait in `application.rs`, and
+//! `peers/transport.rs` opens every connection to a peer. The files beside that folder run a user's
+//! machine, starting with `applier.rs`. Its `apply` never runs on the consensus thread.
 
 mod applier;
 mod backup;

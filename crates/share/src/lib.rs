@@ -4,5 +4,11 @@
 //!
 //! This crate is not for direct use, and its items can change in any release. Programs depend on
 //! `althing`, which re-exports it.
+//!
+//! # Reading this crate
+//!
+//! `swarm.rs` has the life of a peer. `destination.rs` decides what a fetch may replace, and
+//! `disk.rs` has the rules for network disks. `network` connects two peers, whichever can dial.
+//! `meeting.rs` and `stream.rs` serve jobs.
 
 pub mod share;

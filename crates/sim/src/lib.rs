@@ -21,6 +21,12 @@
 //!
 //! The crate starts no thread and reads no real clock. Runs are independent, so a caller can run
 //! several seeds in parallel.
+//!
+//! # Reading this crate
+//!
+//! A run is a `world`, and every random choice passes through `schedule.rs`. The checks are in
+//! `invariants`, and the planted bugs in `mutants.rs`. `machine` runs a user's machine, `swarm.rs`
+//! and `gossip` those protocols, and `namesakes` the rule by which nodes recognize their cluster.
 
 pub mod commitment;
 pub mod gossip;

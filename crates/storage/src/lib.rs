@@ -18,6 +18,9 @@
 //!
 //! The crate starts no thread, reads no clock, caches no entries and repairs nothing. A damaged
 //! node is rebuilt from its peers.
+//!
+//! `recognition` decides whether a peer belongs to the cluster, from the random identity in the
+//! configuration, before a node takes the peer's messages or verdicts.
 
 mod atomic_file;
 mod commit_mark;
