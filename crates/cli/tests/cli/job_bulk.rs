@@ -94,7 +94,8 @@ impl Appending {
             2 * bytes + 6
         );
         let script = format!(
-            "read n; echo $n >>ran; [ $n != 3 -o -e go ] || {{ {wait}; }}; yes {{#}} | head -c {bytes}"
+            "read n; echo $n >>ran; [ $n != 3 -o -e go ] || {{ {wait}; }}; \
+             yes {{#}} | head -c {bytes}"
         );
         let line = format!("althing run {name} -j2 --pipe -N1 -- '{script}' <in >>out");
 

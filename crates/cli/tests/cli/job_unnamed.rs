@@ -167,7 +167,8 @@ fn deaths_of_the_submitter_fail_no_task_on_an_engine_that_others_can_join() {
     let cluster = Cluster::start(1, &[]);
     let line = format!(
         "exec althing run --endpoints {} --lease 2s -- \
-         'echo >>ran; [ $(wc -l <ran) -gt 3 ] || {{ kill -9 $(cat pid); sleep 99; }}; echo {{}}' ::: a",
+         'echo >>ran; [ $(wc -l <ran) -gt 3 ] || {{ kill -9 $(cat pid); sleep 99; }}; \
+         echo {{}}' ::: a",
         cluster.endpoints()
     );
 

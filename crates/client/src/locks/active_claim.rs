@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use althing_engine_api::engine::{Claim, Kind, QueuePosition, Token};
 use althing_engine_api::sync::Mutex;
-use althing_engine_api::{Error, ErrorKind};
+use althing_engine_api::{Error, ErrorKind, clock};
 use futures_util::future::{BoxFuture, FutureExt as _};
 
 use super::Context;
@@ -135,11 +135,11 @@ impl ActiveClaim {
     /// Awaits `wait`. If that takes long, it tells the engine since when.
     pub(crate) async fn aging<T>(&self, token: Token, wait: impl Future<Output = T>) -> T {
         const LONG_WAIT: Duration = Duration::from_secs(5);
-        let start = althing_engine_api::clock::now();
+        let start = clock::now();
         let record = async {
             loop {
                 tokio::time::sleep(LONG_WAIT).await;
-                let age = althing_engine_api::clock::since(start);
+                let age = clock::since(start);
                 let recorded = self.session.engine().record_age(&self.own.claim, token, age).await;
                 if !recorded.is_err_and(|it| it.is_transient()) {
                     return std::future::pending().await;
@@ -397,7 +397,7 @@ async fn leave_with_retries(
             }
         }
         let term = session.term();
-        if althing_engine_api::clock::now() >= term.ends_at() {
+        if clock::now() >= term.ends_at() {
             // The claim was held until the release began, and has now expired with its lease.
             return Ok(true);
         }

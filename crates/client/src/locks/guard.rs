@@ -74,7 +74,7 @@ impl Guard {
     /// Checks from local state whether the guard is still held. Sends no request.
     ///
     /// # Errors
-    /// [`ErrorKind::Lost`](althing_engine_api::ErrorKind::Lost), with the reason, if the guard is lost.
+    /// [`Lost`](althing_engine_api::ErrorKind::Lost), with the reason, if the guard is lost.
     pub fn check(&self) -> Result<(), Error> {
         self.loss().map_or(Ok(()), |loss| Err(self.active_claim().lost_error(loss)))
     }

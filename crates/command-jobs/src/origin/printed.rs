@@ -52,8 +52,8 @@ pub(super) struct Part {
 }
 
 impl OutputFile {
-    /// Returns `None` also if the file cannot be read, gets standard error too, or is that of another
-    /// run.
+    /// Returns `None` also if the file cannot be read, gets standard error too, or is that of
+    /// another run.
     pub fn open() -> Option<Self> {
         let mut stdout = File::from(io::stdout().as_fd().try_clone_to_owned().ok()?);
         let found = stdout.metadata().ok().filter(|found| found.is_file())?;

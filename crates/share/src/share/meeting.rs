@@ -8,7 +8,7 @@ use std::io;
 use std::time::Duration;
 
 use althing_client::logging;
-use althing_engine_api::{Error, ErrorKind};
+use althing_engine_api::{Error, ErrorKind, clock};
 use althing_macros::compile_once;
 use althing_spawn::JoinSetExt as _;
 use althing_swarm::{Digest, Message, SILENCE_MAX};
@@ -154,7 +154,7 @@ async fn welcome(mut links: mpsc::Receiver<Link>, arrivals: &mpsc::Sender<Arriva
 async fn find_host(network: &Network, secret: &[u8; 32]) -> Connection {
     let hosts = || network.listed(|payload| Attendant::parse(payload).filter(|it| it.is_host));
     let mut looks = network.members.subscribe();
-    let mut warns_at = Some(althing_engine_api::clock::now() + 3 * SILENCE_MAX);
+    let mut warns_at = Some(clock::now() + 3 * SILENCE_MAX);
     loop {
         let _ = looks.changed().await;
         // A host that was killed stays listed for a while, before its successor.
@@ -163,12 +163,12 @@ async fn find_host(network: &Network, secret: &[u8; 32]) -> Connection {
                 Ok(connection) => return connection,
                 Err(error) => error,
             };
-            if warns_at.take_if(|time| *time < althing_engine_api::clock::now()).is_some() {
+            if warns_at.take_if(|time| *time < clock::now()).is_some() {
                 logging::warn!("still no connection to or from {:?}: {error}", host.address);
             }
         }
         if hosts().is_empty() {
-            warns_at = Some(althing_engine_api::clock::now() + 3 * SILENCE_MAX);
+            warns_at = Some(clock::now() + 3 * SILENCE_MAX);
         }
     }
 }

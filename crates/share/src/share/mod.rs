@@ -45,8 +45,7 @@ pub use meeting::{Connection, Meeting, Side};
 pub use peer::{Complete, Peer, Phase, Progress};
 #[doc(hidden)]
 pub use selection::Selection;
-pub use tracker::list;
-pub use tracker::{Role, Status};
+pub use tracker::{Role, Status, list};
 
 /// A named file or folder, and the settings of this machine. `Althing::share` creates it.
 #[derive(Clone, Debug)]

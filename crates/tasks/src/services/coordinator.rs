@@ -93,8 +93,9 @@ impl Coordinator {
         self.start_run(id, plan).await.map(drop)
     }
 
-    /// Writes a saga into the [outbox](althing_transaction::outbox), so that it starts only if `transaction`
-    /// commits. If the engine is another database, run a [relay](althing_transaction::outbox::Relay).
+    /// Writes a saga into the [outbox](althing_transaction::outbox), so that it starts only if
+    /// `transaction` commits. If the engine is another database, run a
+    /// [relay](althing_transaction::outbox::Relay).
     ///
     /// # Errors
     /// The ID or the plan is invalid, or the statement fails.

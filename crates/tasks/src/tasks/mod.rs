@@ -1,4 +1,5 @@
-//! Typed tasks: any process sends a value, and a [worker](althing_work::work) passes it to its handler.
+//! Typed tasks: any process sends a value, and a [worker](althing_work::work) passes it to its
+//! handler.
 //!
 //! `althing::tasks` has the documentation for users.
 

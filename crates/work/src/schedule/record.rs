@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use althing_client::Client;
 use althing_client::kv::{Entry, Write};
-use althing_engine_api::{Error, ErrorKind};
+use althing_engine_api::{Error, ErrorKind, clock};
 use althing_macros::compile_once;
 use serde::{Deserialize, Serialize};
 
@@ -67,7 +67,7 @@ impl Record {
             if let Some(entry) = persist_while_full(|| kv.get(key)).await? {
                 return Self::decode(&entry);
             }
-            let now = unix(althing_engine_api::clock::system_time());
+            let now = unix(clock::system_time());
             let mut record = Self { passed: now, created: Some(now), ..Self::default() };
             record.set_cron(cron);
             if record.store(client, key).await? {
@@ -80,7 +80,7 @@ impl Record {
         let abandoned = self.last.as_ref().map(|_| ABANDONED.to_owned());
         self.earlier_failure = self.outcome.take().map_or(abandoned, Result::err);
         self.last = Some((unix(tick), machine.to_owned()));
-        self.started = Some(unix(althing_engine_api::clock::system_time()));
+        self.started = Some(unix(clock::system_time()));
         self.sent = [None, self.sent[0].take()];
         self.message = None;
         self.set_cron(cron);
