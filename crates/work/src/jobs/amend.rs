@@ -1,4 +1,5 @@
-//! Changes the tasks of a job whose inputs are no fixed list, as an executor's are not.
+//! Adds and withdraws the tasks of a job whose inputs keep coming, as those of Python's executor
+//! do.
 
 use std::collections::BTreeSet;
 
@@ -21,11 +22,13 @@ impl<I, O> Job<I, O> {
     pub async fn reopen(&self) -> Result<u64, Error> {
         let queue = self.only_queue().await?;
         persist(|| queue.purge()).await?;
+
         let sent = persist(|| queue.counts()).await?.sent;
         if sent > 0 {
             // The last submitter can have died in `withdraw`.
             persist(|| queue.resume()).await?;
         }
+
         let reopening = self.store.update(|record| {
             record.stored = sent;
             record.announced = sent;
@@ -38,6 +41,7 @@ impl<I, O> Job<I, O> {
     #[doc(hidden)]
     pub async fn withdraw(&self, indices: Vec<u64>) -> Result<Vec<u64>, Error> {
         let queue = self.only_queue().await?;
+
         // An engine also cancels what a worker holds, so none may claim a task meanwhile.
         persist(|| queue.pause()).await?;
         let withdrawn = delete_waiting(&queue, BTreeSet::from_iter(indices)).await;
@@ -63,6 +67,7 @@ async fn delete_waiting(queue: &Queue, mut indices: BTreeSet<u64>) -> Result<Vec
             }
         }
     }
+
     let deletions = stream::iter(indices).map(|index| delete(queue, index));
     let deleted: Vec<_> = deletions.buffer_unordered(DELETIONS_MAX).try_collect().await?;
     Ok(deleted.into_iter().flatten().collect())
@@ -70,6 +75,7 @@ async fn delete_waiting(queue: &Queue, mut indices: BTreeSet<u64>) -> Result<Vec
 
 async fn delete(queue: &Queue, index: u64) -> Result<Option<u64>, Error> {
     let id = index.to_string();
+
     // The response to a repeated deletion does not tell whether the task was done.
     if !persist(|| queue.is_unfinished(&id)).await? {
         return Ok(None);

@@ -74,11 +74,13 @@ impl Store {
             let message = format!("the attachment has {bytes} bytes, the limit is {limit}");
             return Err(Error::new(ErrorKind::Input, message).with_hint("pass a path or a URL"));
         }
+
         let record = self.require().await?;
         let kv = self.client.kv();
         let first = self.reserve_parts(record.id, bytes.div_ceil(PART_BYTES)).await?;
         let attachment = Attachment { job: record.id, first, bytes };
         let ttl = record.settings.retention.min(Message::DELAY_MAX) + RETENTION_MARGIN;
+
         for number in attachment.parts() {
             let mut part =
                 vec![0; (bytes - (number - first) * PART_BYTES).min(PART_BYTES) as usize];
@@ -88,9 +90,10 @@ impl Store {
             let write = Write::put(self.part_key(record.id, number), part).ttl(ttl);
             persist_while_full(|| kv.write(write.clone())).await?;
         }
+
         // A deletion that has started meanwhile has missed the later parts.
         let found = self.read().await?;
-        if found.is_none_or(|it| it.id != record.id || it.control == Control::Cancelled) {
+        if found.is_none_or(|found| found.id != record.id || found.control == Control::Cancelled) {
             self.delete_parts(record.id, attachment.parts()).await?;
             return Err(Error::new(ErrorKind::Aborted, "the job is cancelled or deleted"));
         }
@@ -102,6 +105,7 @@ impl Store {
         attachment: Attachment,
     ) -> BoxStream<'static, Result<Vec<u8>, Error>> {
         let store = self.clone();
+
         let read = move |number| {
             let key = store.part_key(attachment.job, number);
             let kv = store.client.kv();
@@ -134,6 +138,7 @@ impl Store {
     #[compile_once]
     async fn reserve_parts(&self, job: u32, count: u64) -> Result<u64, Error> {
         let kv = self.client.kv();
+
         loop {
             let found = self.part_count(job).await?;
             let first = found.map_or(0, |(first, _)| first);
@@ -142,6 +147,7 @@ impl Store {
                 Some((_, revision)) => write.if_revision(revision),
                 None => write.if_absent(),
             };
+
             if persist_while_full(|| kv.write(write.clone())).await?.is_some() {
                 return Ok(first);
             }
@@ -153,6 +159,7 @@ impl Store {
         let key = self.counter_key(job);
         let kv = self.client.kv();
         let Some(entry) = persist(|| kv.get(&key)).await? else { return Ok(None) };
+
         let count = String::from_utf8_lossy(&entry.value).parse().map_err(|error| {
             Error::new(ErrorKind::Server, format!("the key `{key}` is no number"))
                 .with_source(error)

@@ -76,8 +76,8 @@ impl<I, O> Job<I, O> {
     /// # Errors
     /// The job does not exist. See also [`Job`].
     pub async fn cancel(&self) -> Result<(), Error> {
-        let record = self.store.update(|it| it.control = Control::Cancelled).await?;
-        self.store.for_each_queue(&record, |it| Box::pin(it.purge())).await.map(drop)
+        let record = self.store.update(|record| record.control = Control::Cancelled).await?;
+        self.store.for_each_queue(&record, |queue| Box::pin(queue.purge())).await.map(drop)
     }
 
     /// Makes the failed tasks open again, and lets a halted job continue. Returns their number.
@@ -87,10 +87,14 @@ impl<I, O> Job<I, O> {
     pub async fn retry(&self) -> Result<u64, Error> {
         let record = self.store.require().await?;
         record.require_not_cancelled(self.store.name())?;
+
         let done = self.store.status_of(&record).await?.done;
-        let replayed = self.store.for_each_queue(&record, |it| Box::pin(it.replay())).await?;
+        let replayed = self.store.for_each_queue(&record, |queue| Box::pin(queue.replay())).await?;
+
         // The new revision tells waiting workers to look again.
-        let reopen = |it: &mut Record| (it.control, it.continued_at) = (Control::Open, (done, 0));
+        let reopen = |record: &mut Record| {
+            (record.control, record.continued_at) = (Control::Open, (done, 0))
+        };
         self.store.update(reopen).await.map(|_| replayed.into_iter().sum())
     }
 
@@ -102,9 +106,10 @@ impl<I, O> Job<I, O> {
         if self.store.read().await?.is_none() {
             return Ok(());
         }
+
         // The record goes last, so that an interrupted call can be repeated.
-        let record = self.store.update(|it| it.control = Control::Cancelled).await?;
-        self.store.for_each_queue(&record, |it| Box::pin(it.delete())).await?;
+        let record = self.store.update(|record| record.control = Control::Cancelled).await?;
+        self.store.for_each_queue(&record, |queue| Box::pin(queue.delete())).await?;
         self.store.delete_attachments(&record).await?;
         self.store.remove(&record).await
     }
@@ -223,7 +228,6 @@ impl<I, O> fmt::Debug for Job<I, O> {
 }
 
 /// Returns the name of every job, with a revision that changes when it may have new work.
-/// Lists the names of all jobs, each with its revision.
 pub async fn list(client: &Client) -> Result<Vec<(String, u64)>, Error> {
     let kv = client.kv();
     let entries = crate::queue::retry::persist(|| kv.list(record::KEY_PREFIX)).await?;

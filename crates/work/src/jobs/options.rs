@@ -97,8 +97,8 @@ impl<I> Options<I> {
         self
     }
 
-    /// Adds the inputs after those of a [reopened](super::Job::reopen) job, and compares none. It
-    /// waits for room in a full store, because such a submitter has work running.
+    /// Adds the inputs after those of a [reopened](super::Job::reopen) job, and compares none. On a
+    /// full store it waits, because its submitter already has tasks running.
     #[doc(hidden)]
     #[must_use]
     pub const fn appending(mut self) -> Self {
@@ -161,7 +161,7 @@ impl Halt {
         }
     }
 
-    /// `continued_at` are the done and the failed tasks that have halted the job before.
+    /// `continued_at` has the numbers of done and of failed tasks at the job's last halt.
     pub(super) fn is_reached(self, status: &Status, continued_at: (u64, u64)) -> bool {
         let count_of = |(done, failed)| match self.on {
             HaltOn::Failure => failed,

@@ -45,8 +45,8 @@ pub(super) struct Record {
     pub(super) digest: u64,
     /// Whether the submitter has reached the end of its inputs.
     pub(super) is_complete: bool,
-    /// The done and the failed tasks when the job last continued after a halt. Only a further one
-    /// halts it again.
+    /// The numbers of done and of failed tasks when the job last continued after a halt. Only a
+    /// further task halts it again.
     #[serde(default)]
     pub(super) continued_at: (u64, u64),
     #[serde(skip)]
@@ -110,8 +110,9 @@ impl Store {
 
     /// Returns the queue of each partition.
     pub(super) fn queues(&self, record: &Record) -> Vec<Queue> {
-        let queue =
-            |it| Queue::new(&self.client, &format!("job.{}.{:08x}.{it}", self.name, record.id));
+        let queue = |partition| {
+            Queue::new(&self.client, &format!("job.{}.{:08x}.{partition}", self.name, record.id))
+        };
         (0..record.partitions).map(queue).collect()
     }
 
@@ -158,15 +159,18 @@ impl Store {
             (write, revision) => write.if_revision(revision),
         };
         let kv = self.client.kv();
+
         let revision = match persist(|| kv.write(write.clone())).await? {
             Some(revision) => Some(revision),
             // An earlier attempt without a response may have written it.
             None => {
-                let is_ours =
-                    |it: &Record| Record { revision: record.revision, ..it.clone() } == *record;
-                self.read().await?.filter(is_ours).map(|it| it.revision)
+                let is_ours = |found: &Record| {
+                    Record { revision: record.revision, ..found.clone() } == *record
+                };
+                self.read().await?.filter(is_ours).map(|found| found.revision)
             }
         };
+
         record.revision = revision.unwrap_or(record.revision);
         Ok(revision.is_some())
     }
@@ -178,6 +182,7 @@ impl Store {
             if record.control == Control::Cancelled {
                 return Ok(record);
             }
+
             change(&mut record);
             if self.write(&mut record).await? {
                 return Ok(record);
@@ -189,11 +194,13 @@ impl Store {
     #[compile_once]
     pub(super) async fn check(&self, id: u32) -> Result<Option<(Record, Status)>, Error> {
         loop {
-            let Some(mut record) = self.read().await?.filter(|it| it.id == id) else {
+            let Some(mut record) = self.read().await?.filter(|record| record.id == id) else {
                 return Ok(None);
             };
+
             let status = self.status_of(&record).await?;
             let Some(control) = record.due_halt(&status) else { return Ok(Some((record, status))) };
+
             record.control = control;
             self.write(&mut record).await?;
         }

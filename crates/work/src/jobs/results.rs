@@ -43,6 +43,7 @@ where
         is_final,
         finished: None,
     };
+
     Box::pin(try_unfold(reader, |mut reader| async move {
         let finished = reader.next().await?.map(Finished::decode).transpose()?;
         Ok(finished.map(|finished| (finished, reader)))
@@ -75,26 +76,30 @@ struct Partition {
 
 impl Reader {
     async fn next(&mut self) -> Result<Option<Record>, Error> {
-        // Directly after a result, a further one is more likely than the end.
+        // Right after a result, another one is likelier than the end of the job. So the first empty
+        // read does not ask for the job's state.
         let mut backoff = POLL_INTERVAL;
         let mut may_have_ended = self.next_index == 0;
         if self.id.is_none() && self.is_final {
             self.store.require().await?;
             self.refresh().await?;
         }
+
         loop {
             if self.is_final {
                 let record = self.next_final().await?;
                 self.next_index += u64::from(record.is_some());
                 if record.is_none() {
                     self.require_not_deleted().await?;
-                    self.end()?;
+                    self.require_every_result()?;
                 }
                 return Ok(record);
             }
+
             if let Some(record) = self.take_due() {
                 return Ok(Some(record));
             }
+
             let mut has_new = false;
             for partition in &mut self.partitions {
                 has_new |= partition.read(self.reading).await?;
@@ -113,23 +118,28 @@ impl Reader {
     /// Finds the job, and checks whether it has stopped.
     #[compile_once]
     async fn refresh(&mut self) -> Result<(), Error> {
-        let record = self.store.read().await?.filter(|it| self.id.is_none_or(|id| id == it.id));
+        let record =
+            self.store.read().await?.filter(|record| self.id.is_none_or(|id| id == record.id));
         let status = match &record {
             Some(record) => Some(self.store.status_of(record).await?),
             None => None,
         };
+
         let is_deleted = status.is_none() && self.id.is_some();
-        let has_stopped = is_deleted || status.as_ref().is_some_and(|it| it.phase.has_stopped());
-        self.finished = status.filter(|it| it.phase == Phase::Finished);
+        let has_stopped =
+            is_deleted || status.as_ref().is_some_and(|status| status.phase.has_stopped());
+        self.finished = status.filter(|status| status.phase == Phase::Finished);
+
         if let Some(record) = record.filter(|_| self.id.is_none()) {
             let new =
                 |queue| Partition { queue, cursor: 0, ahead: BTreeMap::new(), is_exhausted: false };
             self.partitions = self.store.queues(&record).into_iter().map(new).collect();
             self.id = Some(record.id);
         }
+
         if has_stopped {
             self.is_final = true;
-            // A gap in front of these may have closed since they were read.
+            // A missing result before those that were read ahead can have arrived since.
             self.partitions.iter_mut().for_each(|partition| partition.ahead.clear());
         }
         Ok(())
@@ -137,19 +147,22 @@ impl Reader {
 
     /// A deletion takes the unread results with it, and another job can have the name by now.
     async fn require_not_deleted(&self) -> Result<(), Error> {
-        let has_all = self.finished.as_ref().is_some_and(|it| it.total == Some(self.next_index));
-        if has_all || self.store.read().await?.map(|it| it.id) == self.id {
+        let has_all =
+            self.finished.as_ref().is_some_and(|status| status.total == Some(self.next_index));
+        if has_all || self.store.read().await?.map(|record| record.id) == self.id {
             return Ok(());
         }
+
         let name = self.store.name();
         let message = format!("the job `{name}` was deleted while its results were read");
         Err(Error::new(ErrorKind::Aborted, message).with_hint("give each run its own name"))
     }
 
     /// Fails if a stream of all results of a finished job has not had one for each input.
-    fn end(&self) -> Result<(), Error> {
+    fn require_every_result(&self) -> Result<(), Error> {
         let is_whole = matches!(self.reading, Reading::AsTheyCome | Reading::InOrder);
         let Some(status) = self.finished.as_ref().filter(|_| is_whole) else { return Ok(()) };
+
         let name = &status.name;
         let total = status.total.unwrap_or(0);
         let fault = match (status.missing(), total.saturating_sub(self.next_index)) {
@@ -160,6 +173,7 @@ impl Reader {
                 "has no result for {missing} of its {total} inputs: their tasks were purged or lost"
             ),
         };
+
         Err(Error::new(ErrorKind::Aborted, format!("the job `{name}` {fault}"))
             .with_hint("delete the job, and submit it again"))
     }
@@ -168,7 +182,8 @@ impl Reader {
         let is_due = |record: &Record| {
             self.reading == Reading::AsTheyCome || index_of(&record.message) == self.next_index
         };
-        let partition = self.partitions.iter_mut().find(|it| it.first().is_some_and(is_due))?;
+        let partition =
+            self.partitions.iter_mut().find(|partition| partition.first().is_some_and(is_due))?;
         self.next_index += 1;
         partition.pop()
     }
@@ -180,8 +195,9 @@ impl Reader {
                 partition.is_exhausted = !partition.read(self.reading).await?;
             }
         }
-        let waiting = self.partitions.iter_mut().filter(|it| it.first().is_some());
-        let first = waiting.min_by_key(|it| it.first().map(|record| index_of(&record.message)));
+        let waiting = self.partitions.iter_mut().filter(|partition| partition.first().is_some());
+        let first = waiting
+            .min_by_key(|partition| partition.first().map(|record| index_of(&record.message)));
         Ok(first.and_then(Partition::pop))
     }
 }
@@ -204,24 +220,37 @@ impl Partition {
             Reading::InOrder | Reading::SoFar => Listing::ResultsByPosition,
             Reading::Failed => Listing::Dead,
         };
-        let end = self.ahead.keys().next().copied().unwrap_or(u64::MAX);
-        let limit = (end - self.cursor - 1).min(BATCH_MESSAGES_MAX as u64) as usize;
+
+        let ahead_start = self.ahead.keys().next().copied().unwrap_or(u64::MAX);
+        let limit = (ahead_start - self.cursor - 1).min(BATCH_MESSAGES_MAX as u64) as usize;
         if limit == 0 {
             return Ok(false);
         }
-        // Behind a slow task, only that one is of use. This bounds what is read ahead.
+
+        // While an earlier task has no result, a read asks only for that one. This bounds what is
+        // read ahead.
         let is_blocked = !self.ahead.is_empty();
         if is_blocked
-            && self.list(listing, 1).await?.first().is_none_or(|it| it.cursor != self.cursor + 1)
+            && self
+                .list(listing, 1)
+                .await?
+                .first()
+                .is_none_or(|next| next.cursor != self.cursor + 1)
         {
             return Ok(false);
         }
+
         let page = self.list(listing, limit).await?;
         let before = self.ahead.len();
-        self.ahead.extend(page.into_iter().filter(|it| it.cursor < end).map(|it| (it.cursor, it)));
+        self.ahead.extend(
+            page.into_iter()
+                .filter(|record| record.cursor < ahead_start)
+                .map(|record| (record.cursor, record)),
+        );
         while self.ahead.len() > 2 * BATCH_MESSAGES_MAX {
             self.ahead.pop_last();
         }
+
         Ok(is_blocked || self.ahead.len() > before)
     }
 

@@ -55,7 +55,7 @@ pub use JobEntry as Engagement;
 impl Entry {
     /// Returns what the submitter of the job with this `id` should know of this worker.
     pub fn warnings(&self, id: u32) -> Vec<String> {
-        let Some(job) = self.jobs.iter().find(|it| it.id == id) else { return Vec::new() };
+        let Some(job) = self.jobs.iter().find(|job| job.id == id) else { return Vec::new() };
         let left = job.left.iter().map(|why| format!(" has left the job: {why}"));
         let texts = left.chain(job.warning.iter().map(|text| format!(": {text}")));
         texts.map(|text| format!("warning: {}{text}", self.machine)).collect()
@@ -82,8 +82,9 @@ impl JobEntry {
 pub async fn list(client: &Client) -> Result<Vec<(Token, Entry)>, Error> {
     let members = client.group(GROUP).members().await?.into_iter();
     let mut entries: Vec<(_, Entry)> = members
-        .filter_map(|it| Some((it.token, serde_json::from_slice(&it.payload).ok()?)))
+        .filter_map(|member| Some((member.token, serde_json::from_slice(&member.payload).ok()?)))
         .collect();
+
     entries.sort_by_key(|(_, entry)| (entry.machine.clone(), entry.pid));
     Ok(entries)
 }

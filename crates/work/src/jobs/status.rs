@@ -76,8 +76,9 @@ impl Phase {
 impl Status {
     pub(super) fn new(name: &str, record: &Record, partitions: &[Counts]) -> Self {
         let sum = |count: fn(&Counts) -> u64| partitions.iter().map(count).sum::<u64>();
-        let running = sum(|it| it.leased);
-        let open = sum(|it| it.ready + it.delayed);
+        let running = sum(|counts| counts.leased);
+        let open = sum(|counts| counts.ready + counts.delayed);
+
         let phase = match record.control {
             Control::Cancelled => Phase::Cancelled,
             _ if record.is_complete && running + open == 0 => Phase::Finished,
@@ -85,16 +86,17 @@ impl Status {
             _ if record.is_complete => Phase::Running,
             _ => Phase::Submitting,
         };
+
         Self {
             name: name.to_owned(),
             id: record.id,
             phase,
             total: record.is_complete.then_some(record.stored),
-            done: sum(|it| it.done),
-            failed: sum(|it| it.dead),
+            done: sum(|counts| counts.done),
+            failed: sum(|counts| counts.dead),
             running,
             open,
-            cancelled: sum(|it| it.purged),
+            cancelled: sum(|counts| counts.purged),
             retention: record.settings.retention,
             after: record.settings.after.clone(),
             is_sticky: record.partitions > 1,

@@ -23,7 +23,8 @@ use crate::queue::{Feature, Message, Queue, check_message};
 
 /// The number of partitions of a job with sticky keys.
 const STICKY_PARTITIONS: u32 = 32;
-/// How long after the last known input a job may stay finished, before it counts as submitting.
+/// How long a submission that has repeated all known inputs waits for another one, before it marks
+/// a finished job as submitting again.
 const END_WAIT: Duration = Duration::from_millis(500);
 
 /// The result of a submission.
@@ -45,23 +46,22 @@ pub(super) async fn submit<I: Serialize, E: From<Error>>(
     let guarantees = store.queues(&record)[0].guarantees().await?.clone();
     let known = record.stored;
     let count = if options.appends { known } else { 0 };
+
     let mut partitions = vec![Partition::default(); record.partitions as usize];
     partitions[0].stored = count;
     let on_accepted = options.on_accepted.as_deref();
-    let is_accepted = false;
-    let digest = FNV_START;
-    let bytes = 0;
     let mut submission = Submission {
         store,
         record,
         count,
-        digest,
+        digest: FNV_START,
         partitions,
-        bytes,
+        bytes: 0,
         on_accepted,
-        is_accepted,
-        outlasts_full: options.appends,
+        is_accepted: false,
+        waits_for_room: options.appends,
     };
+
     // A slow producer's inputs do not wait for a full batch.
     let mut chunks = pin!(inputs.ready_chunks(BATCH_MESSAGES_MAX));
     loop {
@@ -73,19 +73,23 @@ pub(super) async fn submit<I: Serialize, E: From<Error>>(
             continue;
         };
         let Some(chunk) = chunk else { break };
+
         for input in chunk {
             let input = input?;
             let body = serde_json::to_vec(&input).map_err(|error| {
                 Error::new(ErrorKind::Input, "an input cannot be encoded as JSON")
                     .with_source(error)
             })?;
+
             let message = Message::new(body).id(submission.count.to_string());
             check_message(&guarantees, &message)?;
+
             let key = options.sticky_key.as_ref().map(|key| hash(FNV_START, &key(&input)));
             submission.push(key.map_or(0, partition_of), message).await?;
         }
         submission.flush().await?;
     }
+
     submission.finish().await?;
     Ok(Submitted { total: submission.count, known })
 }
@@ -93,26 +97,19 @@ pub(super) async fn submit<I: Serialize, E: From<Error>>(
 /// Creates the job, or checks that the existing one does the same.
 async fn open<I>(store: &Store, options: &Options<I>) -> Result<Record, Error> {
     let partitions = if options.sticky_key.is_some() { STICKY_PARTITIONS } else { 1 };
-    let id = rand::random();
-    let settings = options.settings.clone();
-    let control = Control::Open;
-    let stored = 0;
-    let announced = 0;
-    let digest = FNV_START;
-    let is_complete = false;
-    let revision = 0;
     let new = Record {
-        id,
+        id: rand::random(),
         partitions,
-        settings,
-        control,
-        stored,
-        announced,
-        digest,
-        is_complete,
+        settings: options.settings.clone(),
+        control: Control::Open,
+        stored: 0,
+        announced: 0,
+        digest: FNV_START,
+        is_complete: false,
         continued_at: (0, 0),
-        revision,
+        revision: 0,
     };
+
     let found = store.read().await?;
     let queue = &store.queues(&new)[0];
     persist(|| queue.guarantees()).await?.require(Feature::Results)?;
@@ -124,16 +121,18 @@ async fn open<I>(store: &Store, options: &Options<I>) -> Result<Record, Error> {
             Err(second_submitter(store))
         };
     };
+
     found.require_not_cancelled(store.name())?;
     if (&found.settings.description, found.partitions) != (&new.settings.description, partitions) {
         return Err(conflict(store, "does something else"));
     }
+
     let continued_at = match found.control {
         Control::Open => found.continued_at,
-        _ => store.status_of(&found).await.map(|it| (it.done, it.failed))?,
+        _ => store.status_of(&found).await.map(|status| (status.done, status.failed))?,
     };
     // These are written with the first progress, after the inputs have been compared.
-    Ok(Record { settings: new.settings, control, continued_at, ..found })
+    Ok(Record { settings: new.settings, control: Control::Open, continued_at, ..found })
 }
 
 struct Submission<'a> {
@@ -148,7 +147,8 @@ struct Submission<'a> {
     on_accepted: Option<&'a (dyn Fn() + Send + Sync)>,
     /// Whether this submission has written the record since it compared the inputs.
     is_accepted: bool,
-    outlasts_full: bool,
+    /// Whether it waits for room in a full store, and does not fail.
+    waits_for_room: bool,
 }
 
 /// The tasks of one queue.
@@ -158,24 +158,26 @@ struct Partition {
     stored: u64,
     unsent: Vec<Message>,
     /// How many of the unsent tasks an earlier request may have stored.
-    doubtful: usize,
+    maybe_stored: usize,
 }
 
 impl Partition {
     /// Sends the tasks that `queue` does not have yet. It stores a batch in order.
     #[compile_once]
-    async fn send(&mut self, queue: &Queue, outlasts_full: bool) -> Result<(), Error> {
-        let Self { stored, unsent, doubtful } = &*self;
-        let mut doubtful = *doubtful;
+    async fn send(&mut self, queue: &Queue, waits_for_room: bool) -> Result<(), Error> {
+        let Self { stored, unsent, maybe_stored } = &*self;
+        let mut maybe_stored = *maybe_stored;
+
         let request = || {
-            let doubtful = std::mem::replace(&mut doubtful, unsent.len());
+            let maybe_stored = std::mem::replace(&mut maybe_stored, unsent.len());
             async move {
-                let received = if doubtful > 0 { queue.counts().await?.sent } else { 0 };
-                let arrived = received.saturating_sub(*stored).min(doubtful as u64);
+                let received = if maybe_stored > 0 { queue.counts().await?.sent } else { 0 };
+                let arrived = received.saturating_sub(*stored).min(maybe_stored as u64);
                 queue.send_all(unsent[arrived as usize..].to_vec()).await
             }
         };
-        if outlasts_full { persist_while_full(request).await } else { persist(request).await }?;
+
+        if waits_for_room { persist_while_full(request).await } else { persist(request).await }?;
         *self = Self { stored: stored + unsent.len() as u64, ..Self::default() };
         Ok(())
     }
@@ -186,17 +188,20 @@ impl Submission<'_> {
         // JSON contains no NUL, so the boundaries between inputs count.
         self.digest = hash(hash(self.digest, &message.body), &[0, partition as u8]);
         self.count += 1;
+
         if self.count == self.record.announced && self.digest != self.record.digest {
             return Err(conflict(self.store, "has other inputs"));
         }
+
         let partition = &mut self.partitions[partition as usize];
         if self.count > self.record.stored {
             self.bytes += message.size();
-            partition.doubtful += usize::from(self.count <= self.record.announced);
+            partition.maybe_stored += usize::from(self.count <= self.record.announced);
             partition.unsent.push(message);
         } else {
             partition.stored += 1;
         }
+
         if self.bytes >= BATCH_BYTES_MAX { self.flush().await } else { Ok(()) }
     }
 
@@ -206,10 +211,11 @@ impl Submission<'_> {
         if stored == self.count || self.count < self.record.announced {
             return Ok(());
         }
+
         self.record_progress(stored, false).await?;
         self.bytes = 0;
         for (queue, partition) in self.store.queues(&self.record).iter().zip(&mut self.partitions) {
-            partition.send(queue, self.outlasts_full).await?;
+            partition.send(queue, self.waits_for_room).await?;
         }
         Ok(())
     }
@@ -225,14 +231,16 @@ impl Submission<'_> {
     async fn record_progress(&mut self, stored: u64, is_complete: bool) -> Result<(), Error> {
         let announced = self.count;
         let digest = self.digest;
+
         loop {
             let mut record =
                 Record { stored, announced, digest, is_complete, ..self.record.clone() };
             let is_written = match self.store.write(&mut record).await {
                 // Each try has waited for a while.
-                Err(error) if error.is_full() && self.outlasts_full => continue,
+                Err(error) if error.is_full() && self.waits_for_room => continue,
                 written => written?,
             };
+
             if is_written {
                 self.record = record;
                 if !std::mem::replace(&mut self.is_accepted, true) {
@@ -240,6 +248,7 @@ impl Submission<'_> {
                 }
                 return Ok(());
             }
+
             let found = self.store.read().await?.filter(|found| found.id == record.id);
             let found = found.unwrap_or(Record { control: Control::Cancelled, ..record });
             if let Err(cancelled) = found.require_not_cancelled(self.store.name()) {
@@ -247,9 +256,11 @@ impl Submission<'_> {
                 self.store.for_each_queue(&found, |queue| Box::pin(queue.purge())).await?;
                 return Err(cancelled);
             }
+
             if (found.announced, found.digest) != (self.record.announced, self.record.digest) {
                 return Err(second_submitter(self.store));
             }
+
             // Only a halt or a retry came between.
             self.record = Record { settings: self.record.settings.clone(), ..found };
         }

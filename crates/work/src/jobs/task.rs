@@ -40,7 +40,7 @@ impl<I> Task<I> {
         async move {
             tokio::select! {
                 _ = interrupt.wait() => {}
-                _ = is_stopping.wait_for(|it| *it) => {}
+                _ = is_stopping.wait_for(|is_stopping| *is_stopping) => {}
             }
         }
     }

@@ -35,6 +35,7 @@ async fn for_each_message(
         if persist(|| queue.counts()).await?.sent == 0 {
             continue;
         }
+
         for stage in [Stage::Delayed, Stage::Ready, Stage::Leased] {
             let mut after = None;
             loop {

@@ -33,7 +33,7 @@ use crate::work::{self, Ending, Finish, Interrupt, Limits, Run, spawned};
 
 /// The number of workers that a task may kill before it fails.
 const ATTEMPTS_MAX: u32 = 3;
-/// What the engine allows a worker that counts by itself.
+/// The limit in the engine for a worker that counts its [`Crashes`] itself. No task reaches it.
 const UNCOUNTED_ATTEMPTS_MAX: u32 = 1_000_000;
 /// The first and the longest interval at which a worker reads the state of its job.
 const CHECK_INTERVAL: (Duration, Duration) =
@@ -43,11 +43,11 @@ const HALT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a worker waits for a task of one partition before it tries the next.
 const PARTITION_WAIT: Duration = Duration::from_millis(30);
 /// How long a worker keeps all slots for a task that must run alone, which another may have taken.
-const RESERVATION: Duration = Duration::from_secs(2);
+const SLOT_RESERVATION_TIME: Duration = Duration::from_secs(2);
 /// How many earlier jobs a waiting worker checks for a failure.
 const CHAIN_MAX: usize = 16;
 /// How long the results of short tasks gather, so that they share one sync of the engine.
-const LINGER: Duration = Duration::from_millis(20);
+const RESULT_BATCH_WINDOW: Duration = Duration::from_millis(20);
 /// A larger result keeps its slot until it is stored, which bounds the memory of a worker.
 const DETACHED_BYTES_MAX: usize = 16 << 10;
 
@@ -170,9 +170,11 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
             () = self.worker.slots.draining() => None,
         };
         let Some(source) = source else { return Ok(()) };
-        let Shared { run, store, .. } = &*source.job;
+
+        let RunningJob { run, store, .. } = &*source.job;
         let handler = Arc::new(handler);
         let start = |offer| spawned(source.job.clone().run_task(offer, handler.clone()));
+
         let mut is_stopping = false;
         let stop = async {
             tokio::select! {
@@ -182,6 +184,7 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
             }
             is_stopping = true;
         };
+
         let result = {
             let mut serving = pin!(run.serve(&store.client, stop, source.offers(), start));
             tokio::select! {
@@ -192,6 +195,7 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
                 }
             }
         };
+
         let refusal = source.job.refusal.borrow().clone().filter(|_| !is_stopping);
         futures_util::future::join_all(source.consumers.into_iter().map(Consumer::close)).await;
         result?;
@@ -203,7 +207,7 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
         let mut backoff = Backoff::new(CHECK_INTERVAL.0 / 4, CHECK_INTERVAL.1);
         let record = loop {
             match self.store.read().await? {
-                found if self.id.is_some() && self.id != found.as_ref().map(|it| it.id) => {
+                found if self.id.is_some() && self.id != found.as_ref().map(|record| record.id) => {
                     return Ok(None);
                 }
                 Some(found) => match self.store.check(found.id).await? {
@@ -219,21 +223,24 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
             }
             backoff.pause().await;
         };
+
         let crashes = self.crashes.clone();
         let attempts = if crashes.is_some() { UNCOUNTED_ATTEMPTS_MAX } else { ATTEMPTS_MAX };
         let mut consumers = Vec::new();
         for queue in self.store.queues(&record) {
             let builder = queue.consumer().lease(record.settings.lease).attempts(attempts);
-            let builder = builder.retention(record.settings.retention).for_job(LINGER);
+            let builder = builder.retention(record.settings.retention).for_job(RESULT_BATCH_WINDOW);
             consumers.push(persist(|| builder.clone().start()).await?);
         }
+
         let owned = watch::Sender::new(if consumers.len() == 1 { vec![0] } else { Vec::new() });
         let control = watch::Sender::new((record.revision, record.control));
         let store = self.store.clone();
         let listed = Source { id: Some(record.id), ..Source::new("job", store.name().to_owned()) };
         let run = Run::new(&self.worker, listed);
         let refusal = watch::Sender::new(None);
-        let job = Arc::new(Shared { store, record, control, refusal, run, crashes });
+
+        let job = Arc::new(RunningJob { store, record, control, refusal, run, crashes });
         Ok(Some(JobSource { job, consumers, owned, gate: self.gate.clone() }))
     }
 }
@@ -267,7 +274,7 @@ type Offer = (Delivery, OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 /// A worker's work on one job.
 struct JobSource {
-    job: Arc<Shared>,
+    job: Arc<RunningJob>,
     /// One for each partition.
     consumers: Vec<Consumer>,
     /// The partitions that belong to this machine.
@@ -276,7 +283,7 @@ struct JobSource {
 }
 
 /// What the source shares with its tasks.
-struct Shared {
+struct RunningJob {
     store: Store,
     record: Record,
     /// The newest known revision of the record, and its control.
@@ -297,10 +304,11 @@ impl JobSource {
     }
 
     async fn watch(&self, machine: &str) -> Result<(), Error> {
-        let Shared { store, record: first, control, .. } = &*self.job;
+        let RunningJob { store, record: first, control, .. } = &*self.job;
         let mut backoff = Backoff::new(CHECK_INTERVAL.0, CHECK_INTERVAL.1);
         let mut membership = None;
         let mut previous = None;
+
         loop {
             // This also sees the failures that no worker stores, and those before the last input.
             let Some((record, status)) = store.check(first.id).await? else {
@@ -311,13 +319,16 @@ impl JobSource {
             if status.phase.has_stopped() || record.control == Control::Halted {
                 return Ok(());
             }
+
             if record.partitions > 1 {
                 self.share_partitions(machine, &mut membership).await?;
             }
+
             // The end is near if nothing is open and tasks still finish.
             if status.open == 0 && previous.as_ref() != Some(&status) {
                 backoff.reset();
             }
+
             previous = Some(status);
             let longest = record.settings.halt.map_or(Duration::MAX, |_| HALT_CHECK_INTERVAL);
             let _ = timeout(backoff.next_pause().min(longest), changes.changed()).await;
@@ -333,16 +344,25 @@ impl JobSource {
         let workers = self.job.store.workers();
         let lease = self.job.record.settings.lease;
         let mut members = persist(|| workers.members()).await?;
-        if membership.as_ref().is_none_or(|own| members.iter().all(|it| it.token != own.token())) {
+
+        if membership
+            .as_ref()
+            .is_none_or(|own| members.iter().all(|member| member.token != own.token()))
+        {
             *membership = Some(persist(|| workers.join(machine).lease(lease).into_future()).await?);
             members = persist(|| workers.members()).await?;
         }
-        let names = members.iter().map(|it| String::from_utf8_lossy(&it.payload).into_owned());
+
+        let names =
+            members.iter().map(|member| String::from_utf8_lossy(&member.payload).into_owned());
         let names: BTreeSet<String> = names.chain([machine.to_owned()]).collect();
         let invalid =
             |error| Error::new(ErrorKind::Input, format!("invalid machine names: {error}"));
         let ring = Ring::new(names).map_err(invalid)?;
-        let is_ours = |it: &usize| ring.owner(it.to_string()).is_some_and(|owner| owner == machine);
+
+        let is_ours = |partition: &usize| {
+            ring.owner(partition.to_string()).is_some_and(|owner| owner == machine)
+        };
         self.owned.send_replace((0..self.consumers.len()).filter(is_ours).collect());
         Ok(())
     }
@@ -366,27 +386,34 @@ impl JobSource {
         let mut control = self.job.control.subscribe();
         let mut denials = Denials::default();
         let mut wanted = 1;
-        // The gate decides by the task that has freed the slot.
+
+        // The gate is asked only once a slot is free, so it knows how the slot's last task has
+        // ended.
         slots.free().await;
         let passed = OptionFuture::from(self.gate.as_ref().map(|gate| gate.pass())).await;
+
         loop {
             // The sender outlives this call.
             let _ = control.wait_for(|(_, control)| *control == Control::Open).await;
+
             // Waiting for a task without a slot lets other jobs use it. All slots stay reserved for
             // a while, or another job would take them before the task that needs them returns.
             let reserved = Some(slots.acquire(wanted).await).filter(|_| wanted > 1);
-            let limit = if reserved.is_some() { RESERVATION } else { Duration::MAX };
+            let limit = if reserved.is_some() { SLOT_RESERVATION_TIME } else { Duration::MAX };
             let Ok(delivery) = timeout(limit, self.receive(partition)).await else {
                 wanted = 1;
                 continue;
             };
+
             let Some(mut delivery) = denials.outlast(delivery).await? else { continue };
             delivery.release_on_drop();
+
             wanted = if self.job.is_last_attempt(&delivery) { slots.count } else { 1 };
             let permit = match reserved {
                 Some(mut all) => all.split(wanted as usize),
                 None => slots.take(wanted).await,
             };
+
             match permit.filter(|_| control.borrow().1 == Control::Open) {
                 Some(permit) => return Ok((delivery, permit, passed)),
                 // After an error the task returns with its lease.
@@ -395,7 +422,8 @@ impl JobSource {
         }
     }
 
-    /// Waits for a task of an owned partition. It stays with one partition while that has tasks.
+    /// Waits for a task of an owned partition. `turn` is the position of the partition to ask, and
+    /// moves on only when that has no task.
     async fn receive(&self, turn: &mut usize) -> Result<Delivery, Error> {
         if let [only] = &self.consumers[..] {
             return only.receive().await;
@@ -403,17 +431,22 @@ impl JobSource {
         let mut wait = PARTITION_WAIT;
         loop {
             let owned = self.owned.borrow().clone();
+
             // A claim can return after its partition's turn has ended.
-            let buffered = owned.iter().position(|it| self.consumers[*it].has_buffered());
+            let buffered =
+                owned.iter().position(|partition| self.consumers[*partition].has_buffered());
             *turn = buffered.unwrap_or(*turn);
+
             let partition = owned.get(*turn % owned.len().max(1)).copied();
             let Some(partition) = partition else {
                 sleep(PARTITION_WAIT).await;
                 continue;
             };
+
             if let Ok(delivery) = timeout(wait, self.consumers[partition].receive()).await {
                 return delivery;
             }
+
             *turn += 1;
             // The claims of a distant engine can take longer than the first wait.
             if turn.is_multiple_of(owned.len()) {
@@ -423,7 +456,7 @@ impl JobSource {
     }
 }
 
-impl Shared {
+impl RunningJob {
     /// Publishes the control of `record`, unless a newer one is known.
     fn observe(&self, record: &Record) {
         self.control.send_if_modified(|(revision, control)| {
@@ -457,6 +490,7 @@ impl Shared {
             };
             handler(task).await
         };
+
         let limits = Limits { lost: delivery.lease_lost(), deadline: None };
         let result = match self.run.supervise(limits, &interrupt, delivery.span(), work).await {
             Finish::Returned(result) => result,
@@ -464,6 +498,7 @@ impl Shared {
             Finish::Interrupted(Ending::Stop, Some(failed)) => Err(failed),
             Finish::Interrupted(..) => return Ok(()),
         };
+
         match result {
             Err(Failed { reason, next: Next::HandBack, .. }) => {
                 self.refusal.send_modify(|first| _ = first.get_or_insert(reason));
@@ -509,11 +544,14 @@ impl Shared {
         let halt = self.record.settings.halt.filter(|halt| halt.counts(result.is_err()));
         let must_be_stored = halt.is_some() || self.is_last_attempt(&delivery);
         let (settled, bytes) = store_result(delivery, result);
+
         if !must_be_stored && bytes <= DETACHED_BYTES_MAX {
             return settled.detach();
         }
+
         // Errors here are those of the engine, which the worker's own checks report.
         let _ = settled.await;
+
         if halt.is_some()
             && let Ok(Some((record, _))) = self.store.check(self.record.id).await
         {
@@ -532,6 +570,7 @@ fn store_result<O: Serialize>(
         Err(Failed { reason, output: Some(output), .. }) => (Some(reason), output),
         Err(Failed { reason, output: None, .. }) => return (delivery.reject(reason), 0),
     };
+
     match serde_json::to_vec(&output) {
         Ok(json) => {
             let bytes = json.len();

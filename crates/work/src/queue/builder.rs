@@ -6,7 +6,7 @@ use std::time::Duration;
 use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
 
-use super::claims::Source;
+use super::claims::Claimer;
 use super::engine::{BATCH_MESSAGES_MAX, ConsumerSettings, Feature, Message, Policy};
 use super::inventory::Inventory;
 use super::pace::Pace;
@@ -71,9 +71,8 @@ impl ConsumerBuilder {
 
     /// Sets the time after which an attempt has failed. There is none by default.
     ///
-    /// [`Consumer::run`] cancels the handler then. Otherwise
-    /// [`Delivery::lost`](super::Delivery::lost) resolves, and the delivery fails by itself if it
-    /// has not ended 3 seconds later.
+    /// A worker cancels the handler then. Otherwise [`Delivery::lost`](super::Delivery::lost)
+    /// resolves, and the delivery fails by itself if it has not ended 3 seconds later.
     pub const fn time_limit(mut self, limit: Duration) -> Self {
         self.rules.time_limit = Some(limit);
         self
@@ -128,7 +127,7 @@ impl ConsumerBuilder {
 
     /// Protects the messages of a consumer that works on several at a time from each other. If it
     /// crashes during their last attempt, each gets one more, alone, so that only the one that
-    /// causes the crash is dead. [`Consumer::run`] turns this on by itself.
+    /// causes the crash is dead. A [worker](crate::work) turns this on by itself.
     ///
     /// [`Consumer::receive`] waits during such an attempt, and before it until the other deliveries
     /// have ended. It has no effect if only one attempt is allowed.
@@ -137,12 +136,14 @@ impl ConsumerBuilder {
         self
     }
 
+    /// Returns the number of attempts after which a message is dead.
     #[doc(hidden)]
     pub const fn attempts_max(&self) -> u32 {
         self.rules.attempts_max
     }
 
-    /// Leaves the group, its policy and the report of failures to a job.
+    /// Makes it the consumer of a job, which itself creates the group, sets its rules and reports
+    /// its failures. Results gather for the time of `linger`.
     #[cfg(feature = "jobs")]
     pub(crate) const fn for_job(mut self, linger: Duration) -> Self {
         (self.job_linger, self.follows_policy) = (Some(linger), false);
@@ -161,25 +162,30 @@ impl ConsumerBuilder {
         if !(1..=BATCH_MESSAGES_MAX).contains(&settings.prefetch_max) {
             return Err(Error::new(ErrorKind::Input, "a consumer needs a prefetch of 1 to 1,000"));
         }
+
         let (queues, name) = queue.open().await?;
         let guarantees = queues.guarantees().clone();
         if rules.has_shared_limit() || rules.dead.are_set() {
             guarantees.require(Feature::Control)?;
         }
+
         settings.lease = settings.lease.clamp(guarantees.lease.0, guarantees.lease.1);
         settings.retention = settings.retention.min(Message::DELAY_MAX);
         let is_standalone = job_linger.is_none();
+
         let inventory =
             Arc::new(Inventory::new(name.clone(), settings, rules, is_standalone, guarantees));
         inventory.update(|state| state.wants_isolation = isolates);
-        let source = Source {
+
+        let source = Claimer {
             inventory: inventory.clone(),
             queues: queues.clone(),
             pace: Pace::new(queue.client.kv(), name, inventory.settings.lease),
             keeps_group: is_standalone,
             own_rules: follows_policy.then_some(rules),
-            poll: poll.map(|it| it.clamp(Duration::from_millis(1), Message::DELAY_MAX)),
+            poll: poll.map(|interval| interval.clamp(Duration::from_millis(1), Message::DELAY_MAX)),
         };
+
         let subscribed = source.subscribe().await?;
         let client = queue.client.clone();
         althing_spawn::task(tasks::run(source, subscribed, queue, job_linger.unwrap_or_default()));

@@ -21,14 +21,15 @@ use super::telemetry;
 /// The interval at which a consumer reads its group's policy. Where there is none, it checks after
 /// this time without a message that the group exists.
 const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// On an engine whose claims wait: the wait of a claim that a queue of lower priority waits for,
-/// and how long the group counts as empty after it.
-const DRAIN_TIMES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
+/// For an engine whose claims block. A claim blocks for at most the first time if a queue of lower
+/// priority waits behind it. After an empty claim, the group counts as empty for the second time.
+const PRIORITY_TIMES: (Duration, Duration) =
+    (Duration::from_millis(50), Duration::from_millis(500));
 /// The time that a broker gets to finish deleting a group, before it is created again.
 const DELETION_TIME: Duration = Duration::from_secs(1);
 
-/// The source of one consumer's messages.
-pub(super) struct Source {
+/// Fetches the messages of one consumer from the engine.
+pub(super) struct Claimer {
     pub(super) inventory: Arc<Inventory>,
     pub(super) queues: Arc<dyn MessageQueues>,
     pub(super) pace: Pace,
@@ -40,7 +41,7 @@ pub(super) struct Source {
 }
 
 /// A subscription, and how it was made.
-pub(super) struct Subscribed {
+pub(super) struct ActiveSubscription {
     pub(super) engine: Arc<dyn Subscription>,
     pub(super) renewer: Renewer,
     /// Whether the engine allows one attempt more than the consumer.
@@ -53,22 +54,24 @@ enum Demand {
     Subscribe,
 }
 
-impl Source {
-    pub(super) async fn subscribe(&self) -> Result<Subscribed, Error> {
+impl Claimer {
+    pub(super) async fn subscribe(&self) -> Result<ActiveSubscription, Error> {
         let Inventory { name, settings, .. } = &*self.inventory;
         if self.reads_policy() {
             self.read_policy().await?;
         }
+
         let (rules, isolates) = self.inventory.with(|state| (state.rules, must_isolate(state)));
         let attempts_max = self.options(rules, isolates).attempts_max;
         let settings = ConsumerSettings { attempts_max, ..settings.clone() };
+
         let engine = self.queues.subscribe(name, &settings).await?;
         let renewer = Renewer::new(self.inventory.clone(), engine.clone());
-        Ok(Subscribed { engine, renewer, isolates })
+        Ok(ActiveSubscription { engine, renewer, isolates })
     }
 
     /// Like [`Self::subscribe`], until it succeeds.
-    pub(super) async fn subscribe_again(&self) -> Subscribed {
+    pub(super) async fn subscribe_again(&self) -> ActiveSubscription {
         let mut failures = Failures::default();
         loop {
             match self.subscribe().await {
@@ -82,15 +85,17 @@ impl Source {
     /// Claims on demand. Returns when it needs a new subscription and holds no message.
     ///
     /// A claim is never cancelled, because its messages would wait for their lease.
-    pub(super) async fn claim(&self, subscribed: &Subscribed, wait: Duration) {
+    pub(super) async fn claim(&self, subscribed: &ActiveSubscription, wait: Duration) {
         let inventory = &self.inventory;
-        let Subscribed { engine, isolates, .. } = subscribed;
+        let ActiveSubscription { engine, isolates, .. } = subscribed;
         let prefetch_max = inventory.settings.prefetch_max;
         let mut failures = Failures::default();
         let mut checked = clock::now();
         let mut is_stale = false;
+
         loop {
             self.wait_for_pace().await;
+
             let demand = |state: &mut State| {
                 let is_outdated = is_stale || must_isolate(state) != *isolates;
                 match (state.is_closed, is_outdated && state.holds.is_empty()) {
@@ -100,41 +105,47 @@ impl Source {
                 }
             };
             let Demand::Claim(limit) = inventory.wait_until(demand).await else { return };
+
             // The policy can have changed during long work.
             if self.reads_policy() && clock::since(checked) > 2 * GROUP_CHECK_INTERVAL {
                 let _ = self.read_policy().await;
             }
+
             let options = self.options(inventory.with(|state| state.rules), *isolates);
             let found = self.claim_once(subscribed, limit, wait, options).await;
+
             let idle = matches!(found, Ok(0)).then(|| engine.idle(options)).flatten();
-            let drained_until = match (&found, &idle) {
+            let empty_until = match (&found, &idle) {
                 (_, Some(_)) => Duration::MAX,
-                (Ok(0), None) => clock::now() + DRAIN_TIMES.1,
+                (Ok(0), None) => clock::now() + PRIORITY_TIMES.1,
                 _ => Duration::ZERO,
             };
             inventory.update(|state| {
-                state.drained_until = drained_until;
+                state.empty_until = empty_until;
                 state.outage.take_if(|_| found.is_ok());
             });
+
             if matches!(found, Ok(1..)) && !self.reads_policy() {
                 checked = clock::now();
             }
-            let is_final = found.as_ref().is_err_and(|it| !failures.may_retry(it));
+
+            let is_final = found.as_ref().is_err_and(|error| !failures.may_retry(error));
             if self.keeps_group && (is_final || clock::since(checked) > GROUP_CHECK_INTERVAL) {
                 // An engine that cannot answer this fails the claims too, which are reported.
-                let was_gone = self.restore_group().await.unwrap_or(false);
+                let was_gone = self.recreate_group_if_gone().await.unwrap_or(false);
                 (checked, is_stale) = (clock::now(), is_stale || was_gone);
                 if was_gone {
                     continue;
                 }
             }
+
             match found {
                 Ok(_) => failures = Failures::default(),
                 Err(error) => self.report(&mut failures, error).await,
             }
             if let Some(idle) = idle {
                 idle.await;
-                inventory.with(|state| state.drained_until = Duration::ZERO);
+                inventory.with(|state| state.empty_until = Duration::ZERO);
             }
         }
     }
@@ -142,7 +153,7 @@ impl Source {
     /// Buffers the messages of one claim, and returns their number.
     async fn claim_once(
         &self,
-        Subscribed { engine, renewer, isolates }: &Subscribed,
+        ActiveSubscription { engine, renewer, isolates }: &ActiveSubscription,
         limit: usize,
         wait: Duration,
         options: ClaimOptions,
@@ -150,23 +161,29 @@ impl Source {
         let inventory = &self.inventory;
         let start = clock::now();
         let (attempts_max, is_awaited) = inventory.with(|state| {
-            (state.rules.attempts_max, state.has_lower && start >= state.drained_until)
+            (state.rules.attempts_max, state.has_lower_priority && start >= state.empty_until)
         });
-        let wait = if is_awaited { wait.min(DRAIN_TIMES.0) } else { wait };
+        let wait = if is_awaited { wait.min(PRIORITY_TIMES.0) } else { wait };
+
         let interval = inventory.with(|state| state.rules.interval());
         let limit = interval.map(Pace::turn_size).map_or(limit, |size| size.min(limit));
+
         let mut claimed = engine.claim_with(limit, wait, options).await;
         telemetry::record_receive(&inventory.name, start, &claimed);
         let mut messages = claimed.as_mut().map(std::mem::take).unwrap_or_default();
         let count = messages.len();
+
         let term = Term::new(start, inventory.settings.lease);
         let admitted = self.admit(&mut messages, interval, term).await;
         if *isolates && inventory.with(|state| state.has_crashed(&messages, attempts_max)) {
             let name = &inventory.name;
             logging::warn!("a message of {name} was in a crash; its last attempt runs alone");
         }
+
         let term = renewer.first_term(&messages, term).await;
-        // Expired messages count, or a backlog of them would cost a round trip each.
+
+        // A claim is full also if some of its messages had expired. Otherwise a backlog of expired
+        // messages would cost a round trip each.
         let is_full = count == limit;
         inventory
             .update(|state| state.end_claim(messages, is_full, term, (attempts_max, *isolates)));
@@ -181,29 +198,32 @@ impl Source {
         term: Term,
     ) -> Result<(), Error> {
         let inventory = &self.inventory;
+
         for Claimed { message, attempt, receipt } in
-            messages.extract_if(.., |it| it.message.has_expired())
+            messages.extract_if(.., |claimed| claimed.message.has_expired())
         {
             let id = message.id.as_deref();
             let failure = Failure { id, attempt, reason: &EXPIRED_REASON, delay: None };
             let outcome = failure.report(Some(&inventory.name));
-            inventory.update(|state| state.turn_away(receipt, term, outcome));
+            inventory.update(|state| state.settle_unstarted(receipt, term, outcome));
         }
+
         let Some(interval) = interval.filter(|_| !messages.is_empty()) else { return Ok(()) };
         let has_turn = self.pace.take(messages.len() as u32, interval).await;
         if !matches!(has_turn, Ok(true)) {
             for Claimed { receipt, .. } in messages.drain(..) {
-                inventory.update(|state| state.turn_away(receipt, term, Outcome::Release));
+                inventory.update(|state| state.settle_unstarted(receipt, term, Outcome::Release));
             }
         }
         has_turn.map(drop)
     }
 
-    /// The group counts as empty meanwhile, so that a queue of lower priority is served.
+    /// Waits until the rate limit allows a claim. The group counts as empty meanwhile, so that a
+    /// queue of lower priority is served.
     async fn wait_for_pace(&self) {
         let pause = || self.pace.pause(self.inventory.with(|state| state.rules.interval())?);
         while let Some(pause) = pause() {
-            self.inventory.update(|state| state.drained_until = clock::now() + pause);
+            self.inventory.update(|state| state.empty_until = clock::now() + pause);
             sleep(pause.min(GROUP_CHECK_INTERVAL)).await;
             if pause > GROUP_CHECK_INTERVAL && self.reads_policy() {
                 let _ = self.read_policy().await;
@@ -227,6 +247,7 @@ impl Source {
         let Some(control) = self.queues.control(&self.inventory.name).await? else {
             return Ok(false);
         };
+
         if let Some(own) = self.own_rules {
             let rules = Rules { stored: control.policy, ..own.with(control.policy) };
             self.inventory.update(|state| state.rules = rules);
@@ -235,11 +256,12 @@ impl Source {
     }
 
     /// Creates the group if it has vanished, and returns whether it had.
-    async fn restore_group(&self) -> Result<bool, Error> {
+    async fn recreate_group_if_gone(&self) -> Result<bool, Error> {
         let name = &self.inventory.name;
         if self.read_policy().await? {
             return Ok(false);
         }
+
         sleep(DELETION_TIME).await;
         logging::warn!(
             "the group {name} was deleted or the engine lost it, so its messages are gone; \
@@ -252,17 +274,16 @@ impl Source {
 
     /// Pauses after an error that may pass, and gives any other to the next receiver.
     async fn report(&self, failures: &mut Failures, error: Error) {
-        match failures.may_retry(&error) {
-            true => {
-                self.inventory.update(|state| state.outage = Some(error.clone()));
-                failures.pause("cannot receive messages", &error).await;
-            }
-            false => self.inventory.update(|state| state.error = Some(error)),
+        if failures.may_retry(&error) {
+            self.inventory.update(|state| state.outage = Some(error.clone()));
+            failures.pause("cannot receive messages", &error).await;
+        } else {
+            self.inventory.update(|state| state.error = Some(error))
         }
     }
 }
 
-/// A single attempt means that the work must not start twice.
+/// A message with only one attempt must not start twice, so it gets no extra attempt alone.
 const fn must_isolate(state: &State) -> bool {
     state.wants_isolation && state.rules.attempts_max > 1
 }

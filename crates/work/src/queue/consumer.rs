@@ -41,7 +41,7 @@ impl Consumer {
     /// Each keeps its settings.
     #[must_use]
     pub fn then(mut self, mut lower: Self) -> Self {
-        self.update(|state| state.has_lower = true);
+        self.update(|state| state.has_lower_priority = true);
         self.inventories.append(&mut lower.inventories);
         self
     }
@@ -54,7 +54,8 @@ impl Consumer {
         if let [only] = &self.inventories[..] {
             return only.receive().await;
         }
-        // A group claims only once those before it are drained. Each of its changes wakes this
+
+        // A group claims only once those before it are empty. A change in any of them wakes this
         // task.
         let mut receives = Vec::new();
         let receive_first = poll_fn(|context| {
@@ -63,13 +64,16 @@ impl Consumer {
                     receives.push(Box::pin(inventory.receive()));
                 }
                 let received = receives[index].poll_unpin(context);
-                if received.is_ready() || index + 1 == self.inventories.len() || !inventory.yields()
+                if received.is_ready()
+                    || index + 1 == self.inventories.len()
+                    || !inventory.lets_lower_priority_go()
                 {
                     return received;
                 }
             }
             Poll::Pending
         });
+
         receive_first.await
     }
 
@@ -82,10 +86,11 @@ impl Consumer {
         let nothing = async {
             sleep(wait).await;
             for inventory in &self.inventories {
-                inventory.wait_until(|state| state.verdict()).await?;
+                inventory.wait_until(|state| state.result_at_timeout()).await?;
             }
             Ok(None)
         };
+
         tokio::select! {
             biased;
             delivery = self.receive() => delivery.map(Some),
@@ -96,16 +101,17 @@ impl Consumer {
     /// Returns whether a message is claimed ahead, so that [`Consumer::receive`] needs no request.
     #[cfg(feature = "jobs")]
     pub(crate) fn has_buffered(&self) -> bool {
-        self.inventories.iter().any(|it| it.has_buffered())
+        self.inventories.iter().any(|inventory| inventory.has_buffered())
     }
 
     /// Gives back the messages that were claimed ahead, and waits up to 5 seconds until the engine
     /// has all outcomes. Call it before the process exits, or those messages wait for their lease.
     #[compile_once]
     pub async fn close(self) {
-        self.inventories.iter().for_each(|it| it.close());
+        self.inventories.iter().for_each(|inventory| inventory.close());
         let is_flushed = |state: &mut State| state.is_flushed().then_some(());
-        let flushed = join_all(self.inventories.iter().map(|it| it.wait_until(is_flushed)));
+        let flushed =
+            join_all(self.inventories.iter().map(|inventory| inventory.wait_until(is_flushed)));
         if timeout(CLOSE_TIMEOUT, flushed).await.is_err() {
             logging::warn!("the engine does not answer; claimed messages return after their lease");
         }
@@ -113,9 +119,11 @@ impl Consumer {
 
     /// Returns its groups, for people to read.
     pub(crate) fn names(&self) -> String {
-        Vec::from_iter(self.inventories.iter().map(|it| it.name.to_string())).join(",")
+        Vec::from_iter(self.inventories.iter().map(|inventory| inventory.name.to_string()))
+            .join(",")
     }
 
+    /// Tells it which tasks its worker can run, so that an unknown one never counts as a crash.
     #[doc(hidden)]
     pub fn set_known_tasks(&self, tasks: KnownTasks) {
         self.update(|state| state.known_tasks = Some(tasks.clone()));
@@ -131,12 +139,13 @@ impl Consumer {
 
     /// Returns whether a ready message waits only for its turn under a rate.
     pub(crate) async fn is_held_back(&self) -> Result<bool, Error> {
-        let is_paced = |it: &mut State| it.rules.rate.is_some() && it.drained_until < Duration::MAX;
+        let is_paced =
+            |state: &mut State| state.rules.rate.is_some() && state.empty_until < Duration::MAX;
         for inventory in &self.inventories {
             if inventory.with(is_paced)
                 && let Some(counts) = self.client.queues().await?.counts(&inventory.name).await?
                 // A claim of this consumer can have taken the last message during the count.
-                && (counts.ready > 0 || inventory.with(|it| it.is_claiming || !it.holds.is_empty()))
+                && (counts.ready > 0 || inventory.with(|state| state.is_claiming || !state.holds.is_empty()))
             {
                 return Ok(true);
             }
@@ -151,16 +160,17 @@ impl Consumer {
     }
 
     fn update(&self, change: impl Fn(&mut State)) {
-        self.inventories.iter().for_each(|it| it.update(&change));
+        self.inventories.iter().for_each(|inventory| inventory.update(&change));
     }
 }
 
-// No code of the program runs while the client changes its state.
+// A panic of the program cannot interrupt a change of the state, because no handler runs during
+// one.
 impl UnwindSafe for Consumer {}
 impl RefUnwindSafe for Consumer {}
 
 impl Drop for Consumer {
     fn drop(&mut self) {
-        self.inventories.iter().for_each(|it| it.close());
+        self.inventories.iter().for_each(|inventory| inventory.close());
     }
 }

@@ -1,5 +1,5 @@
-//! The deliveries that have a time limit. One that overstays it fails without its holder, who may
-//! be blocked for good.
+//! The deliveries that have a time limit. The consumer itself fails one that exceeds it, because
+//! its handler may be blocked for good.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,8 +43,9 @@ impl Deadlines {
     }
 
     pub(super) fn take_overdue(&mut self) -> Vec<(Receipt, Deadline)> {
-        let is_overdue = |it: &Deadline| {
-            clock::since(it.start) > it.limit.saturating_add(it.cleanup).saturating_add(GRACE)
+        let is_overdue = |deadline: &Deadline| {
+            clock::since(deadline.start)
+                > deadline.limit.saturating_add(deadline.cleanup).saturating_add(GRACE)
         };
         self.0.extract_if(.., |_, deadline| is_overdue(deadline)).collect()
     }

@@ -129,16 +129,18 @@ impl Delivery {
     /// Replaces the [time limit](super::ConsumerBuilder::time_limit) of this attempt, unless the
     /// attempt has already failed for it.
     pub fn set_time_limit(&mut self, limit: Option<Duration>) {
-        if !self.leave_deadlines() {
+        if !self.remove_deadline() {
             return;
         }
+
         self.rules.time_limit = limit;
         let Some(limit) = limit else { return };
+
         let id = self.message().id.clone();
         let attempt = self.attempt();
         let start = self.received;
         let delay = Some(self.rules.delay_after(attempt))
-            .filter(|it| self.can_retry_in(it.saturating_add(limit)));
+            .filter(|delay| self.can_retry_in(delay.saturating_add(limit)));
         let deadline = Deadline { start, limit, cleanup: Duration::ZERO, id, attempt, delay };
         self.inventory.with(|state| state.deadlines.insert(self.claimed.receipt, deadline));
     }
@@ -163,7 +165,7 @@ impl Delivery {
 
     /// Like [`Delivery::retry`], with this delay instead of the back-off.
     pub fn retry_after(mut self, delay: Duration, reason: impl fmt::Display) -> Settled {
-        self.end(|it| it.failure(Some(delay), &reason))
+        self.end(|delivery| delivery.failure(Some(delay), &reason))
     }
 
     /// Gives the message back after `delay`, without counting an attempt. It keeps blocking its
@@ -171,15 +173,15 @@ impl Delivery {
     pub fn postpone(mut self, delay: Duration, reason: impl fmt::Display) -> Settled {
         self.is_counted = false;
         let delay = self.message().time_left().map_or(delay, |left| left.min(delay));
-        self.end(|it| {
-            it.record(Some(&reason));
+        self.end(|delivery| {
+            delivery.record(Some(&reason));
             Outcome::Retry { delay: delay.clamp(Duration::from_millis(1), Message::DELAY_MAX) }
         })
     }
 
     /// Makes the message dead now, because another attempt cannot succeed.
     pub fn reject(mut self, reason: impl fmt::Display) -> Settled {
-        self.end(|it| it.failure(None, &reason))
+        self.end(|delivery| delivery.failure(None, &reason))
     }
 
     /// Gives the message back without counting an attempt, for example during a shutdown.
@@ -192,11 +194,13 @@ impl Delivery {
         if let Some(limit) = self.rules.time_limit.filter(|_| self.is_overdue()) {
             return self.retry(overdue_reason(limit));
         }
+
         // The engine may not accept the outcome, so the log promises neither a retry nor a death.
         let queue = self.source();
         let id = self.message().id.as_deref();
         let attempt = self.attempt();
         logging::warn!(%queue, id, attempt, "an attempt has lost its lease, or was cancelled");
+
         let delay = (!self.is_last_attempt()).then_some(Duration::ZERO);
         let failure = Failure { id: None, attempt, reason: &"the consumer lost its lease", delay };
         self.end(|_| failure.report(None))
@@ -221,6 +225,7 @@ impl Delivery {
             let limit = guarantees.message_bytes_max;
             return self.reject(format!("the result has {size} bytes, the limit is {limit}"));
         }
+
         let result = Some(result);
         self.end(|_| match failure {
             None => Outcome::Done { result },
@@ -228,7 +233,8 @@ impl Delivery {
         })
     }
 
-    /// Returns the message, and keeps it without its body.
+    /// Moves the body into the returned message. The delivery keeps the ID, the key and the
+    /// headers.
     pub(crate) fn take_message(&mut self) -> Message {
         let body = std::mem::take(&mut self.claimed.message.body);
         let mut message = self.claimed.message.clone();
@@ -264,6 +270,7 @@ impl Delivery {
         self.set_time_limit(rules.time_limit);
     }
 
+    /// Returns whether the message may start only once.
     #[doc(hidden)]
     pub const fn is_only_attempt(&self) -> bool {
         self.rules.attempts_max == 1
@@ -271,9 +278,10 @@ impl Delivery {
 
     /// Stores the record of this attempt with its message.
     pub(crate) fn record(&self, error: Option<&dyn fmt::Display>) {
-        if !self.inventory.is_logging {
+        if !self.inventory.reports_failures {
             return;
         }
+
         let Labels { task, machine, detail } = &self.labels;
         let machine = machine.as_deref().map_or_else(crate::machine::name, str::to_owned);
         let worker = format!("{machine}:{}", std::process::id());
@@ -285,14 +293,15 @@ impl Delivery {
             Some(detail) => format!("{error:#}\n{detail}"),
             None => format!("{error:#}"),
         });
+
         self.inventory.queue_record(self.claimed.receipt, record);
     }
 
     fn failure(&self, delay: Option<Duration>, reason: &dyn fmt::Display) -> Outcome {
         self.record(Some(reason));
         let id = self.message().id.as_deref();
-        let delay = delay.filter(|it| self.can_retry_in(*it));
-        let queue = self.inventory.is_logging.then_some(&self.inventory.name);
+        let delay = delay.filter(|delay| self.can_retry_in(*delay));
+        let queue = self.inventory.reports_failures.then_some(&self.inventory.name);
         Failure { id, attempt: self.attempt(), reason, delay }.report(queue)
     }
 
@@ -302,7 +311,7 @@ impl Delivery {
     }
 
     /// Returns `false` if the attempt has already failed for its time limit.
-    fn leave_deadlines(&self) -> bool {
+    fn remove_deadline(&self) -> bool {
         self.rules.time_limit.is_none()
             || self.inventory.with(|state| state.deadlines.remove(self.claimed.receipt))
     }
@@ -310,7 +319,8 @@ impl Delivery {
     fn end(&mut self, outcome: impl FnOnce(&Self) -> Outcome) -> Settled {
         let hold = self.hold.take().expect("a delivery ends once");
         let (sender, receiver) = oneshot::channel();
-        if self.leave_deadlines() {
+
+        if self.remove_deadline() {
             let outcome = outcome(self);
             telemetry::record_process(&self.inventory.name, self.received, &outcome);
             self.inventory.queue_outcome(QueuedOutcome {
@@ -335,13 +345,15 @@ impl Delivery {
 
 impl Drop for Delivery {
     fn drop(&mut self) {
-        let outcome = |it: &Self| match it.rules.time_limit.filter(|_| it.is_overdue()) {
-            Some(limit) => {
-                it.failure(Some(it.rules.delay_after(it.attempt())), &overdue_reason(limit))
-            }
-            None if it.releases_on_drop => Outcome::Release,
-            None => it.failure(Some(Duration::ZERO), &"the consumer dropped the message"),
-        };
+        let outcome =
+            |delivery: &Self| match delivery.rules.time_limit.filter(|_| delivery.is_overdue()) {
+                Some(limit) => delivery.failure(
+                    Some(delivery.rules.delay_after(delivery.attempt())),
+                    &overdue_reason(limit),
+                ),
+                None if delivery.releases_on_drop => Outcome::Release,
+                None => delivery.failure(Some(Duration::ZERO), &"the consumer dropped the message"),
+            };
         if self.hold.is_some() {
             self.end(outcome).detach();
         }

@@ -4,30 +4,34 @@ const HEADLINE_BYTES_MAX: usize = 300;
 
 /// Returns the one line of a reason that says the most, wherever its language prints that.
 pub fn headline(reason: &str) -> String {
-    let lines = Vec::from_iter(reason.trim().lines().filter(|it| !it.trim().is_empty()));
+    let lines = Vec::from_iter(reason.trim().lines().filter(|line| !line.trim().is_empty()));
     let first = lines.first().copied().unwrap_or_default();
+
     // A handler's reason comes first. That of a command is its exit, and then its standard error.
-    let is_output = ["exit ", "signal: "].iter().any(|it| first.starts_with(it));
-    let mut plain = lines.iter().rev().filter(|it| !it.starts_with([' ', '\t']));
+    let is_output = ["exit ", "signal: "].iter().any(|start| first.starts_with(start));
+    let mut plain = lines.iter().rev().filter(|line| !line.starts_with([' ', '\t']));
     let is_error = |line: &&&str| {
         let line = line.to_lowercase();
-        ["error", "exception", "panic", "fatal"].iter().any(|it| line.contains(it))
+        ["error", "exception", "panic", "fatal"].iter().any(|word| line.contains(word))
     };
-    let line = match lines.iter().rposition(|it| it.starts_with("  File \"")) {
+
+    let line = match lines.iter().rposition(|line| line.starts_with("  File \"")) {
         _ if !is_output => None,
-        Some(frame) => lines[frame..].iter().find(|it| !it.starts_with(' ')),
+        Some(frame) => lines[frame..].iter().find(|line| !line.starts_with(' ')),
         None => plain.clone().find(is_error).or_else(|| plain.next()),
     };
+
     let line = without_logins(line.unwrap_or(&first).trim());
     line[..line.floor_char_boundary(HEADLINE_BYTES_MAX)].to_owned()
 }
 
-/// A headline reaches alerts and chats, and errors often quote a URL.
+/// Masks the login in each URL. Errors often quote one, and a headline reaches alerts and chats.
 fn without_logins(line: &str) -> String {
     let mut parts = line.split("://");
     let mut text = parts.next().unwrap_or_default().to_owned();
+
     for part in parts {
-        let login = part.split(['/', ' ']).next().and_then(|it| it.rfind('@'));
+        let login = part.split(['/', ' ']).next().and_then(|authority| authority.rfind('@'));
         text.extend(login.map_or(["://", part], |end| ["://***", &part[end..]]));
     }
     text

@@ -26,7 +26,7 @@ impl Hold {
     /// Applies the engine's answer to a renewal: the new term, or `None` for a loss.
     pub(super) fn renew(&self, term: Option<Term>) {
         let mut current = self.term.lock();
-        let is_late = current.is_none_or(|it| clock::now() >= it.stop_at());
+        let is_late = current.is_none_or(|current| clock::now() >= current.stop_at());
         self.has_lapsed.fetch_or(is_late, Ordering::Relaxed);
         *current = term;
         if term.is_none() {

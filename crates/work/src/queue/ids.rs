@@ -15,7 +15,7 @@ impl GeneratedId {
             let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
             time << 64 | u128::from(rand::random::<u64>())
         };
-        Self(previous.map_or_else(first, |it| it.0 + 1))
+        Self(previous.map_or_else(first, |previous| previous.0 + 1))
     }
 
     pub(super) fn text(self) -> String {

@@ -49,7 +49,7 @@ pub(super) struct Inventory {
     pub(super) name: GroupName,
     pub(super) settings: ConsumerSettings,
     /// Whether it logs and records failed attempts.
-    pub(super) is_logging: bool,
+    pub(super) reports_failures: bool,
     pub(super) guarantees: QueueGuarantees,
     state: Mutex<State>,
     changed: Notify,
@@ -79,14 +79,15 @@ pub(super) struct State {
     pub(super) known_tasks: Option<KnownTasks>,
     /// The messages on their last attempt whose release is not stored yet. A crash would make them
     /// dead, so no work starts meanwhile.
-    endangered: BTreeSet<Receipt>,
+    unreleased_last_attempts: BTreeSet<Receipt>,
     /// Whether a queue of lower priority waits for this one to be drained.
-    pub(super) has_lower: bool,
-    /// Until when the group counts as empty. It is the maximum while the engine would tell of a
-    /// message.
-    pub(super) drained_until: Duration,
-    /// Whether to claim once without a receiver, because a queue of lower priority has the turn.
-    wants_look: bool,
+    pub(super) has_lower_priority: bool,
+    /// Until when the group counts as empty. It is [`Duration::MAX`] while the engine has promised
+    /// to report the next message.
+    pub(super) empty_until: Duration,
+    /// Whether to claim once although no receiver waits. A consumer that serves a queue of lower
+    /// priority finds new messages of this one that way.
+    wants_one_claim: bool,
     /// Why the last request has failed, while it is being repeated.
     pub(super) outage: Option<Error>,
     /// The error for the next receiver.
@@ -142,13 +143,13 @@ impl Inventory {
         name: GroupName,
         settings: ConsumerSettings,
         rules: Rules,
-        is_logging: bool,
+        reports_failures: bool,
         guarantees: QueueGuarantees,
     ) -> Self {
         Self {
             name,
             settings,
-            is_logging,
+            reports_failures,
             guarantees,
             state: Mutex::new(State { rules, ..State::default() }),
             changed: Notify::new(),
@@ -159,7 +160,8 @@ impl Inventory {
     pub(super) async fn receive(self: &Arc<Self>) -> Result<Delivery, Error> {
         // A full buffer must not keep the background tasks from running on this thread.
         tokio::task::coop::consume_budget().await;
-        let mut receiver = Receiver { inventory: self, is_counted: false };
+
+        let mut receiver = WaitingReceiver { inventory: self, is_counted: false };
         let taken = self.wait_until(|state| {
             let taken = state.take_next();
             let must_claim = taken.is_none() && !receiver.is_counted;
@@ -171,18 +173,19 @@ impl Inventory {
             }
             taken.map(|taken| (taken, state.rules))
         });
+
         let (taken, rules) = taken.await;
         let Buffered { claimed, hold, .. } = taken?;
         Ok(Delivery::new(self.clone(), claimed, hold, rules))
     }
 
     /// Returns whether a queue of lower priority may have the turn.
-    pub(super) fn yields(&self) -> bool {
+    pub(super) fn lets_lower_priority_go(&self) -> bool {
         let mut state = self.state.lock();
-        // Another queue can be on a shard that works.
-        let has_nothing = clock::now() < state.drained_until || state.outage.is_some();
+        // An outage counts as an empty queue, because the next queue can be on a shard that works.
+        let has_nothing = clock::now() < state.empty_until || state.outage.is_some();
         let is_drained = state.buffer.is_empty() && has_nothing;
-        state.wants_look = is_drained && state.drained_until < Duration::MAX;
+        state.wants_one_claim = is_drained && state.empty_until < Duration::MAX;
         is_drained
     }
 
@@ -241,12 +244,12 @@ impl Inventory {
 }
 
 /// Stops counting a waiting receiver that is cancelled.
-struct Receiver<'a> {
+struct WaitingReceiver<'a> {
     inventory: &'a Inventory,
     is_counted: bool,
 }
 
-impl Drop for Receiver<'_> {
+impl Drop for WaitingReceiver<'_> {
     fn drop(&mut self) {
         if self.is_counted {
             self.inventory.state.lock().receivers -= 1;
@@ -256,7 +259,7 @@ impl Drop for Receiver<'_> {
 
 impl State {
     fn take_next(&mut self) -> Option<Result<Buffered, Error>> {
-        while self.endangered.is_empty()
+        while self.unreleased_last_attempts.is_empty()
             && let Some(buffered) = self.buffer.pop_front()
         {
             if buffered.hold.is_valid() && !buffered.claimed.message.has_expired() {
@@ -267,9 +270,10 @@ impl State {
         self.error.take().map(Err)
     }
 
-    /// Returns what a receiver is told who stops waiting, or `None` until a claim has ended.
-    pub(super) fn verdict(&self) -> Option<Result<(), Error>> {
-        let has_none = clock::now() < self.drained_until || self.isolation.is_some();
+    /// Returns the result for a receiver whose time is over: the present outage, or `Ok` if the
+    /// group is empty. Returns `None` until a claim has shown either.
+    pub(super) fn result_at_timeout(&self) -> Option<Result<(), Error>> {
+        let has_none = clock::now() < self.empty_until || self.isolation.is_some();
         let has_none = has_none && self.buffer.is_empty();
         self.outage.clone().map(Err).or_else(|| has_none.then_some(Ok(())))
     }
@@ -287,11 +291,14 @@ impl State {
             Some(_) => return None,
             None => {}
         }
+
         // A message that is claimed ahead would take the place of one that could run elsewhere.
         if self.rules.has_shared_limit() {
             (self.ahead, self.filled_at) = (0, None);
         }
-        let missing = self.receivers.max(self.wants_look.into()).saturating_sub(self.buffer.len());
+
+        let missing =
+            self.receivers.max(self.wants_one_claim.into()).saturating_sub(self.buffer.len());
         let runs_low =
             self.ahead > 1 && self.filled_at.is_some() && self.buffer.len() <= self.ahead / 2;
         // Outcomes that the engine is slow to store hold the claims back, which bounds them.
@@ -299,12 +306,14 @@ impl State {
         if (missing == 0 && !runs_low) || is_behind || self.error.is_some() {
             return None;
         }
+
         match self.filled_at.take().map(clock::since) {
             Some(time) if time < FAST_BATCH => self.ahead = (self.ahead * 2).max(1).min(limit_max),
             Some(_) => self.ahead /= 2,
             None => {}
         }
-        (self.is_claiming, self.wants_look) = (true, false);
+
+        (self.is_claiming, self.wants_one_claim) = (true, false);
         // The next message may have to run alone too.
         let limit_max = if self.isolation.take().is_some() { 1 } else { limit_max };
         Some(missing.max(self.ahead).clamp(1, limit_max))
@@ -325,14 +334,16 @@ impl State {
         let since = clock::now();
         let mut receivers = self.receivers;
         self.is_claiming = false;
-        self.wants_look &= messages.is_empty();
+        self.wants_one_claim &= messages.is_empty();
         self.filled_at = is_full.then_some(since);
+
         if isolates && self.has_crashed(&messages, attempts_max) {
             let is_alone = self.holds.is_empty() && messages.len() == 1;
             let draining = Isolation::Draining(term.ends_at());
             self.isolation = Some(if is_alone { Isolation::Alone } else { draining });
             self.release_buffered(|_| true);
         }
+
         for claimed in messages {
             let hold = Arc::new(Hold::new(term));
             self.holds.insert(claimed.receipt, hold.clone());
@@ -341,6 +352,7 @@ impl State {
             if is_last_attempt {
                 (self.ahead, self.filled_at) = (0, None);
             }
+
             let is_draining = matches!(self.isolation, Some(Isolation::Draining(_)));
             if self.is_closed || is_draining || is_last_attempt && receivers == 0 {
                 self.release(buffered);
@@ -362,7 +374,9 @@ impl State {
             }
             None => true,
         };
-        messages.iter().any(|it| it.attempt > attempts_max && is_known(&it.message.body))
+        messages
+            .iter()
+            .any(|claimed| claimed.attempt > attempts_max && is_known(&claimed.message.body))
     }
 
     /// Gives back the messages that have waited too long for a receiver.
@@ -377,13 +391,13 @@ impl State {
     }
 
     /// Ends the claim of a message that must not start.
-    pub(super) fn turn_away(&mut self, receipt: Receipt, term: Term, outcome: Outcome) {
+    pub(super) fn settle_unstarted(&mut self, receipt: Receipt, term: Term, outcome: Outcome) {
         self.holds.insert(receipt, Arc::new(Hold::new(term)));
-        self.take_back(receipt, outcome);
+        self.settle_without_holder(receipt, outcome);
     }
 
     /// Ends a delivery without its holder.
-    pub(super) fn take_back(&mut self, receipt: Receipt, outcome: Outcome) {
+    pub(super) fn settle_without_holder(&mut self, receipt: Receipt, outcome: Outcome) {
         let Some(hold) = self.holds.get(&receipt).cloned() else { return };
         self.outcomes.push_back(QueuedOutcome {
             request: (receipt, outcome),
@@ -405,11 +419,11 @@ impl State {
     /// Forgets a message whose outcome the engine has answered.
     pub(super) fn forget(&mut self, receipt: &Receipt) {
         self.holds.remove(receipt);
-        self.endangered.remove(receipt);
+        self.unreleased_last_attempts.remove(receipt);
     }
 
     fn release(&mut self, Buffered { claimed, hold, is_last_attempt, .. }: Buffered) {
-        self.endangered.extend(is_last_attempt.then_some(claimed.receipt));
+        self.unreleased_last_attempts.extend(is_last_attempt.then_some(claimed.receipt));
         let request = (claimed.receipt, Outcome::Release);
         self.outcomes.push_back(QueuedOutcome { request, is_counted: true, hold, response: None });
     }

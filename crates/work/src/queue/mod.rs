@@ -74,6 +74,7 @@ impl Sent {
 }
 
 impl Queue {
+    /// Returns the default group of the queue with this name.
     #[doc(hidden)]
     pub fn new(client: &Client, name: &str) -> Self {
         Self { client: client.clone(), name: GroupName::new(name, GroupName::DEFAULT) }
@@ -123,14 +124,17 @@ impl Queue {
         let mut batch = Vec::new();
         let mut bytes = 0;
         let bytes_max = queues.send_bytes_max();
+
         for message in messages {
             let mut message = message.into();
             // A received message that is sent again would count as its own duplicate.
             message.id.take_if(|id| Message::is_generated_id(id));
-            check_message(queues.guarantees(), &message).map_err(|it| after_batches(it, &sent))?;
+            check_message(queues.guarantees(), &message)
+                .map_err(|error| after_batches(error, &sent))?;
             if message.id.is_none() {
                 message.id = Some(sent.generated.insert(GeneratedId::after(sent.generated)).text());
             }
+
             if batch.len() == BATCH_MESSAGES_MAX || bytes + message.size() > bytes_max {
                 send_batch(queues, name, std::mem::take(&mut batch), &mut sent).await?;
                 bytes = 0;
@@ -138,6 +142,7 @@ impl Queue {
             bytes += message.size();
             batch.push(message);
         }
+
         send_batch(queues, name, batch, &mut sent).await.map(|()| sent)
     }
 
@@ -245,7 +250,8 @@ impl Queue {
         queues.purge(name, Purge::Dead).await
     }
 
-    /// An engine that cannot tell returns `false`.
+    /// Returns whether the message with this ID waits or runs. An engine that cannot tell returns
+    /// `false`.
     #[doc(hidden)]
     #[compile_once]
     pub async fn is_unfinished(&self, id: &str) -> Result<bool, Error> {
@@ -296,7 +302,8 @@ pub fn check_message(guarantees: &QueueGuarantees, message: &Message) -> Result<
 /// Adds the messages of the earlier batches to those that `error` names as stored.
 fn after_batches(error: Error, sent: &Sent) -> Error {
     let earlier = (sent.stored + sent.duplicates) as usize;
-    let stored = (0..earlier).chain(error.stored().iter().map(|it| earlier + it)).collect();
+    let stored =
+        (0..earlier).chain(error.stored().iter().map(|position| earlier + position)).collect();
     error.with_stored(stored)
 }
 
@@ -309,10 +316,12 @@ async fn send_batch(
     if batch.is_empty() {
         return Ok(());
     }
+
     let span = telemetry::send_span(name, &mut batch);
     let start = clock::now();
     let duplicates = queues.send(name.queue(), &batch).instrument(span).await;
     telemetry::record_send(name, batch.len(), start, &duplicates);
+
     let duplicates = duplicates.map_err(|error| after_batches(error, sent))?;
     if duplicates > 0 && batch.iter().all(Message::is_replacing) {
         logging::warn!(
@@ -321,6 +330,7 @@ async fn send_batch(
              a new update, give it a new ID or none"
         );
     }
+
     let replaced = purge_replaced(&**queues, name.queue(), &batch).await;
     sent.replaced += replaced.map_err(|error| after_batches(error, sent))?;
     sent.duplicates += duplicates;
@@ -328,17 +338,20 @@ async fn send_batch(
     Ok(())
 }
 
-/// It follows the storing, so a failure in between causes an extra run, and never a missing one.
+/// Deletes the waiting messages that `batch` replaces. This comes after the storing, so a failure
+/// in between causes an extra run, and never a missing one.
 async fn purge_replaced(
     queues: &dyn MessageQueues,
     queue: &str,
     batch: &[Message],
 ) -> Result<u64, Error> {
-    // The last message of a key leaves no work for the others.
-    let replacing = Vec::from_iter(batch.iter().rev().filter(|it| it.is_replacing()));
+    // Newest first: once the last message of a key has replaced all before it, the others have
+    // nothing left to replace.
+    let replacing = Vec::from_iter(batch.iter().rev().filter(|message| message.is_replacing()));
     if replacing.is_empty() {
         return Ok(0);
     }
+
     let mut total = 0;
     loop {
         let count = queues.purge_replaced(queue, &replacing).await.map_err(|error| {

@@ -16,7 +16,7 @@ impl Queue {
     pub fn peek(&self, stage: Stage) -> impl Stream<Item = Result<Peeked, Error>> + Send + use<> {
         let next = move |(queue, after): (Self, Option<String>)| async move {
             let page = queue.peek_page(stage, after.as_deref(), BATCH_MESSAGES_MAX).await?;
-            let last = page.last().map(|it| Some(it.cursor.clone()));
+            let last = page.last().map(|peeked| Some(peeked.cursor.clone()));
             Ok::<_, Error>(last.map(|last| (stream::iter(page.into_iter().map(Ok)), (queue, last))))
         };
         stream::try_unfold((self.clone(), None), next).try_flatten()
@@ -36,6 +36,7 @@ impl Queue {
     ) -> Result<Vec<Peeked>, Error> {
         let (queues, name) = self.open().await?;
         let page = queues.peek(name, stage, after, limit.clamp(1, BATCH_MESSAGES_MAX)).await?;
+
         if page.is_empty() && after.is_none() {
             self.check_exists().await?;
         }
@@ -57,8 +58,9 @@ impl Queue {
             }
             sample => sample?,
         };
-        sample.retain(|it| it.attempts > 0);
-        sample.sort_by_key(|it| it.time);
+
+        sample.retain(|peeked| peeked.attempts > 0);
+        sample.sort_by_key(|peeked| peeked.time);
         Ok(sample)
     }
 
@@ -99,18 +101,22 @@ impl Queue {
     #[compile_once]
     pub async fn hasten_retries(&self) -> Result<u64, Error> {
         let (queues, name) = self.open_for(Feature::Peek).await?;
-        // One that fails again returns later in the listing, and must not lose another attempt.
+
+        // A message that fails again comes a second time in the listing, and must not be hastened
+        // twice.
         let mut seen = std::collections::HashSet::new();
         let mut left = self.counts().await?.delayed;
         let mut total = 0;
         let mut after = None;
+
         loop {
             let mut page =
                 self.peek_page(Stage::Delayed, after.as_deref(), BATCH_MESSAGES_MAX).await?;
             let Some(last) = page.last().filter(|_| left > 0) else { return Ok(total) };
             after = Some(last.cursor.clone());
-            page.retain(|it| {
-                it.is_retrying() && it.message.id.clone().is_none_or(|id| seen.insert(id))
+
+            page.retain(|peeked| {
+                peeked.is_retrying() && peeked.message.id.clone().is_none_or(|id| seen.insert(id))
             });
             left = left.saturating_sub(page.len() as u64);
             if !page.is_empty() {
@@ -197,6 +203,7 @@ impl Queue {
         if !self.exists().await? {
             return Ok(None);
         }
+
         for stage in Stage::ALL.into_iter().rev() {
             let mut listed = pin!(self.peek(stage));
             while let Some(peeked) = listed.try_next().await? {
@@ -227,7 +234,8 @@ fn not_found(name: &GroupName, names: &[GroupName]) -> Error {
     let queue = name.queue();
     let group = name.group();
     let groups: Vec<_> =
-        names.iter().filter(|it| it.queue() == queue).map(GroupName::group).collect();
+        names.iter().filter(|known| known.queue() == queue).map(GroupName::group).collect();
+
     let (message, nearest) = match &groups[..] {
         _ if groups.contains(&group) => (format!("the group {name} lacks a part"), None),
         [] if names.is_empty() => (format!("the group {name} does not exist"), None),
@@ -240,6 +248,7 @@ fn not_found(name: &GroupName, names: &[GroupName]) -> Error {
             (format!("the queue `{queue}` has no group `{group}`"), nearest)
         }
     };
+
     let hint = match nearest {
         Some(nearest) if groups.is_empty() => format!("did you mean `{nearest}`?"),
         Some(nearest) => format!("did you mean the group `{nearest}`?"),
@@ -251,7 +260,7 @@ fn not_found(name: &GroupName, names: &[GroupName]) -> Error {
 /// Returns the most similar name, unless most of it differs.
 pub fn nearest<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let name = name.to_ascii_lowercase();
-    let distance = |it: &str| strsim::damerau_levenshtein(&name, &it.to_ascii_lowercase());
-    let (distance, nearest) = names.map(|it| (distance(it), it)).min()?;
+    let distance = |other: &str| strsim::damerau_levenshtein(&name, &other.to_ascii_lowercase());
+    let (distance, nearest) = names.map(|other| (distance(other), other)).min()?;
     (2 * distance <= name.len().max(nearest.len())).then_some(nearest)
 }

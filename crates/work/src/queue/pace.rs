@@ -20,7 +20,7 @@ const TURN_LENGTH: Duration = Duration::from_millis(50);
 const LEAD_MAX: Duration = Duration::from_millis(250);
 const CONFLICTS_MAX: usize = 16;
 
-/// One consumer's part in it.
+/// One consumer's view of the shared rate limit.
 pub(super) struct Pace {
     kv: Kv,
     key: String,
@@ -52,28 +52,30 @@ impl Pace {
 
     /// Returns for how long a claim is known to be too early.
     pub(super) fn pause(&self, interval: Duration) -> Option<Duration> {
-        let rest = self.last.lock().as_ref()?.rest(interval);
-        rest.checked_sub(self.lead).filter(|it| !it.is_zero())
+        let remaining = self.last.lock().as_ref()?.remaining(interval);
+        remaining.checked_sub(self.lead).filter(|pause| !pause.is_zero())
     }
 
     /// Takes the next turn, and waits for its start. Returns `false` if it is too far away.
     pub(super) async fn take(&self, count: u32, interval: Duration) -> Result<bool, Error> {
         for _ in 0..CONFLICTS_MAX {
             let last = self.read().await?;
-            let rest = last.map(|it| it.rest(interval)).unwrap_or_default();
-            if rest > self.lead {
+            let remaining = last.map(|turn| turn.remaining(interval)).unwrap_or_default();
+            if remaining > self.lead {
                 break;
             }
+
             let seen = clock::now();
-            let start = last.map(|it| it.end(interval)).unwrap_or_default().max(unix_time());
+            let start = last.map(|turn| turn.end(interval)).unwrap_or_default().max(unix_time());
             let write = Write::put(&self.key, format!("{} {count}", start.as_micros()));
             let write = match last {
                 Some(last) => write.if_revision(last.revision),
                 None => write.if_absent(),
             };
+
             if let Some(revision) = self.kv.write(write).await? {
                 *self.last.lock() = Some(Turn { start, count, revision, seen });
-                sleep(rest.saturating_sub(clock::since(seen))).await;
+                sleep(remaining.saturating_sub(clock::since(seen))).await;
                 return Ok(true);
             }
         }
@@ -83,7 +85,7 @@ impl Pace {
     async fn read(&self) -> Result<Option<Turn>, Error> {
         let entry = self.kv.get(&self.key).await?;
         let mut last = self.last.lock();
-        if last.map(|it| it.revision) != entry.as_ref().map(|it| it.revision) {
+        if last.map(|turn| turn.revision) != entry.as_ref().map(|entry| entry.revision) {
             *last = entry.as_ref().map(Turn::decode);
         }
         Ok(*last)
@@ -111,8 +113,9 @@ impl Turn {
         interval.saturating_mul(self.count).min(interval.max(TURN_LENGTH))
     }
 
-    /// The monotonic clock bounds it, so that a writer whose clock is ahead stops nobody.
-    fn rest(self, interval: Duration) -> Duration {
+    /// Returns the time until this turn ends. The monotonic clock bounds that, so a writer whose
+    /// clock is ahead stops nobody.
+    fn remaining(self, interval: Duration) -> Duration {
         let longest = (LEAD_MAX + self.length(interval)).saturating_sub(clock::since(self.seen));
         self.end(interval).saturating_sub(unix_time()).min(longest)
     }

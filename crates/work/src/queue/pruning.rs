@@ -16,11 +16,11 @@ use super::{Peeked, Queue, Stage};
 
 /// The least time between two passes.
 const PAUSE: Duration = Duration::from_secs(5);
-/// The longest. A consumer is not told of the deaths that others cause.
+/// The longest time between two passes. A consumer is not told of the deaths that others cause.
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// The time that a consumer spends on its last pass.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
-const PAGE: usize = 100;
+const PAGE_SIZE: usize = 100;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct DeadLimits {
@@ -32,9 +32,11 @@ pub(super) struct DeadLimits {
 pub(super) async fn run(queue: &Queue, inventory: &Inventory) {
     let mut applied = DeadLimits::default();
     let mut due = Duration::ZERO;
+
     loop {
         let limits = inventory.with(|state| state.rules.dead);
-        let may_exceed = inventory.with(|it| take(&mut it.has_new_dead)) && limits.count.is_some();
+        let may_exceed =
+            inventory.with(|state| take(&mut state.has_new_dead)) && limits.count.is_some();
         if limits.are_set() && (limits != applied || may_exceed || clock::now() >= due) {
             due = clock::now() + limits.apply(queue).await.unwrap_or_else(warn).min(INTERVAL_MAX);
         }
@@ -53,7 +55,7 @@ pub(super) async fn finish(queue: &Queue, inventory: &Inventory) {
     }
 }
 
-/// Returns the time until the next try.
+/// Logs the failure of a pass, and returns the time until the next one.
 fn warn(error: Error) -> Duration {
     logging::warn!(%error, "cannot delete the dead messages beyond their limits");
     if error.is_transient() { PAUSE } else { INTERVAL_MAX }
@@ -70,28 +72,35 @@ impl DeadLimits {
         let mut due_in = self.age.unwrap_or(Duration::MAX);
         let mut excess = self.excess(queue).await?;
         let mut after = None;
+
         while excess > 0 || self.age.is_some() {
-            let mut page = queues.peek(name, Stage::Dead, after.as_deref(), PAGE).await?;
-            after = page.last().map(|it| it.cursor.clone());
+            let mut page = queues.peek(name, Stage::Dead, after.as_deref(), PAGE_SIZE).await?;
+            after = page.last().map(|dead| dead.cursor.clone());
             // Messages without a time of death must not hide the later ones.
-            let may_end = page.last().is_none_or(|it| it.time.is_some());
+            let may_end = page.last().is_none_or(|dead| dead.time.is_some());
+
             if excess > 0 {
                 // Another consumer may have deleted the excess before this one read its page.
                 excess = excess.min(self.excess(queue).await?);
             }
-            // Operators need the recent failures most.
-            page.sort_by_key(|it| (it.reason.as_deref() != Some(EXPIRED_REASON), it.time));
+
+            // Expired messages go first, and then the oldest, because operators need the recent
+            // failures most.
+            page.sort_by_key(|dead| (dead.reason.as_deref() != Some(EXPIRED_REASON), dead.time));
             page.retain(|dead| {
-                let rest = if excess > 0 { Duration::ZERO } else { self.rest(dead) };
+                let time_to_keep =
+                    if excess > 0 { Duration::ZERO } else { self.time_to_keep(dead) };
                 excess = excess.saturating_sub(1);
-                if !rest.is_zero() {
-                    due_in = due_in.min(rest);
+                if !time_to_keep.is_zero() {
+                    due_in = due_in.min(time_to_keep);
                 }
-                rest.is_zero()
+                time_to_keep.is_zero()
             });
+
             if page.is_empty() && may_end {
                 break;
             }
+
             let count = if page.is_empty() { 0 } else { queues.discard(name, &page).await? };
             if count < page.len() as u64 {
                 // What another consumer has deleted may have counted twice against the excess.
@@ -110,8 +119,10 @@ impl DeadLimits {
     }
 
     /// Returns how long a message stays. Clients of an older version store no time of death.
-    fn rest(self, dead: &Peeked) -> Duration {
+    fn time_to_keep(self, dead: &Peeked) -> Duration {
         let end = dead.time.zip(self.age).and_then(|(time, age)| time.checked_add(age));
-        end.map_or(Duration::MAX, |it| it.duration_since(clock::system_time()).unwrap_or_default())
+        end.map_or(Duration::MAX, |end| {
+            end.duration_since(clock::system_time()).unwrap_or_default()
+        })
     }
 }

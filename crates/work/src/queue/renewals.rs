@@ -34,6 +34,7 @@ impl Renewer {
         if claimed.is_empty() || clock::now() <= term.renew_at() {
             return term;
         }
+
         self.slowness_warning.call_once(|| {
             logging::warn!(
                 queue = %self.inventory.name,
@@ -50,11 +51,13 @@ impl Renewer {
         let engine = self.engine.lock().await;
         let lease = self.inventory.settings.lease;
         let now = clock::now();
+
         let mut due: Vec<_> = self.inventory.with(|state| {
             let due = state.holds.iter().filter(|(_, hold)| hold.needs_renewal(now));
             due.map(|(receipt, hold)| (*receipt, Some(hold.clone()))).collect()
         });
-        due.extend(claimed.iter().map(|it| (it.receipt, None)));
+        due.extend(claimed.iter().map(|claimed| (claimed.receipt, None)));
+
         let mut claimed_kept = Vec::new();
         for batch in due.chunks(BATCH_MESSAGES_MAX) {
             let receipts: Vec<_> = batch.iter().map(|(receipt, _)| *receipt).collect();
@@ -70,6 +73,7 @@ impl Renewer {
                 }
             }
         }
+
         if claimed_kept.contains(&false) {
             // An expired term sends the whole claim back, at no cost in attempts.
             return Some(Term::new(Duration::ZERO, Duration::ZERO));

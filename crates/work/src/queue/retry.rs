@@ -79,6 +79,7 @@ impl Failures {
     #[compile_once]
     pub(super) async fn pause(&mut self, what: &'static str, error: &Error) {
         self.failing = Some(Failing::new(what));
+
         // The first error is often just a lost connection, and a later one has the cause.
         let is_news = |(message, at): &(String, Duration)| {
             message != error.message() && clock::since(*at) >= WARNING_INTERVAL
@@ -87,12 +88,14 @@ impl Failures {
             logging::warn!(%error, "{what}; retrying");
             self.logged = Some((error.message().to_owned(), clock::now()));
         }
+
         self.backoff.get_or_insert(PAUSE).pause().await;
     }
 }
 
-/// The recent errors of a worker whose login has worked before. A server can refuse it for a
-/// moment, as during a change of passwords. A full store ends no worker, because workers empty it.
+/// The recent denials that a worker has met, although its login has worked before. A server can
+/// refuse a login for a moment, as during a change of passwords. A full store ends no worker
+/// either, because workers empty it.
 #[derive(Default)]
 pub(crate) struct Denials {
     /// The times of the first and the latest.
@@ -101,7 +104,7 @@ pub(crate) struct Denials {
 
 impl Denials {
     /// Returns `None` after a pause if the caller should try again.
-    pub(crate) async fn outlast<T>(
+    pub(crate) async fn tolerate<T>(
         &mut self,
         result: Result<T, Error>,
     ) -> Result<Option<T>, Error> {
@@ -114,6 +117,7 @@ impl Denials {
             }
             result => return result.map(Some),
         };
+
         let now = clock::now();
         self.series.take_if(|(_, latest)| now > *latest + SERVER_ERROR_GRACE);
         let (first, latest) = self.series.get_or_insert_with(|| {
@@ -121,6 +125,7 @@ impl Denials {
             (now, now)
         });
         *latest = now;
+
         if now > *first + SERVER_ERROR_GRACE {
             return Err(error);
         }
@@ -147,7 +152,8 @@ mod tests {
             [(&full, 600, false), (&denied, 20, false), (&denied, 40, true), (&other, 40, true)]
         {
             let mut denials = Denials::default();
-            let worker = async { while denials.outlast::<()>(Err(error.clone())).await.is_ok() {} };
+            let worker =
+                async { while denials.tolerate::<()>(Err(error.clone())).await.is_ok() {} };
             assert_eq!(
                 timeout(Duration::from_secs(seconds), worker).await.is_ok(),
                 ends,

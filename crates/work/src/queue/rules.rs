@@ -112,7 +112,8 @@ impl Failure<'_> {
     pub(super) fn report(self, queue: Option<&GroupName>) -> Outcome {
         let Self { id, attempt, delay, .. } = &self;
         let reason = storable_reason(self.reason);
-        let delay = delay.map(|it| it.min(Message::DELAY_MAX));
+        let delay = delay.map(|delay| delay.min(Message::DELAY_MAX));
+
         match (queue, delay) {
             (None, _) => {}
             (Some(queue), None) => logging::warn!(%queue, id, attempt, reason, "a message is dead"),
@@ -121,6 +122,7 @@ impl Failure<'_> {
                 logging::warn!(%queue, id, attempt, %retry_in, reason, "an attempt has failed");
             }
         }
+
         delay.map_or(Outcome::Dead { reason, result: None }, |delay| Outcome::Retry { delay })
     }
 }

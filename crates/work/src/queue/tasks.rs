@@ -6,7 +6,7 @@ use althing_client::logging;
 use althing_engine_api::{Error, ErrorKind, clock};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::claims::{Source, Subscribed};
+use super::claims::{ActiveSubscription, Claimer};
 use super::engine::{
     AttemptRecord, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Outcome, Receipt, Subscription,
 };
@@ -15,10 +15,10 @@ use super::renewals::Renewer;
 use super::retry::Failures;
 use super::{Queue, pruning, telemetry};
 
-/// Maximum wait within one claim, and maximum interval between two looks at the leases.
+/// The longest wait within one claim, and the longest interval between two checks of the leases.
 const TICK_MAX: Duration = Duration::from_millis(250);
-/// A request with this many outcomes is worth its sync without a pause.
-const LINGER_OUTCOMES_MAX: usize = 100;
+/// With this many outcomes in a request, the next request follows without a pause.
+const FULL_BATCH_OUTCOMES: usize = 100;
 /// Maximum number of records in one request.
 const RECORDS_MAX: usize = 100;
 
@@ -26,14 +26,15 @@ type Records = Vec<(Receipt, AttemptRecord)>;
 
 /// Runs until the consumer is closed and all its deliveries have ended.
 pub(super) async fn run(
-    source: Source,
-    mut subscribed: Subscribed,
+    source: Claimer,
+    mut subscribed: ActiveSubscription,
     queue: Queue,
     linger: Duration,
 ) {
     let inventory = &*source.inventory;
     let tick = (inventory.settings.lease / 8).clamp(Duration::from_millis(1), TICK_MAX);
     let over = || inventory.wait_until(|state| state.is_over().then_some(()));
+
     loop {
         let engine = &*subscribed.engine;
         tokio::select! {
@@ -44,6 +45,7 @@ pub(super) async fn run(
             () = pruning::run(&queue, inventory) => {}
             () = telemetry::sample_counts(&queue, &inventory.name) => {}
         }
+
         engine.close().await;
         subscribed = tokio::select! {
             biased;
@@ -51,6 +53,7 @@ pub(super) async fn run(
             subscribed = source.subscribe_again() => subscribed,
         };
     }
+
     pruning::finish(&queue, inventory).await;
     inventory.update(|state| state.is_finished = true);
 }
@@ -62,10 +65,12 @@ async fn renew(inventory: &Inventory, renewer: &Renewer, tick: Duration) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
+
         for (receipt, deadline) in inventory.with(|state| state.deadlines.take_overdue()) {
             let outcome = deadline.report(&inventory.name);
-            inventory.update(|state| state.take_back(receipt, outcome));
+            inventory.update(|state| state.settle_without_holder(receipt, outcome));
         }
+
         if inventory.with(|state| !state.holds.is_empty()) {
             inventory.update(State::release_stale);
             renewer.renew_due().await;
@@ -78,10 +83,14 @@ async fn settle(inventory: &Inventory, engine: &dyn Subscription, linger: Durati
     loop {
         let (records, batch) = inventory.wait_until(next_batch).await;
         store_records(engine, &records).await;
-        let Some(is_counted) = batch.first().map(|it| it.is_counted) else { continue };
-        let deadline = batch.iter().map(|it| it.hold.ends_at()).max().unwrap_or_default();
-        let (requests, responses): (Vec<_>, Vec<_>) =
-            batch.into_iter().map(|it| (it.request, (it.hold, it.response))).unzip();
+
+        let Some(is_counted) = batch.first().map(|outcome| outcome.is_counted) else { continue };
+        let deadline = batch.iter().map(|outcome| outcome.hold.ends_at()).max().unwrap_or_default();
+        let (requests, responses): (Vec<_>, Vec<_>) = batch
+            .into_iter()
+            .map(|outcome| (outcome.request, (outcome.hold, outcome.response)))
+            .unzip();
+
         let start = clock::now();
         let mut failures = Failures::default();
         let mut unknown = None;
@@ -95,7 +104,9 @@ async fn settle(inventory: &Inventory, engine: &dyn Subscription, linger: Durati
                 result => break result,
             }
         };
+
         telemetry::record_settle(&inventory.name, start, result.as_ref().err());
+
         let mut was_awaited = false;
         for (index, (_, response)) in responses.into_iter().enumerate() {
             let result = match &result {
@@ -106,18 +117,21 @@ async fn settle(inventory: &Inventory, engine: &dyn Subscription, linger: Durati
             };
             was_awaited |= response.is_some_and(|response| response.send(result).is_ok());
         }
+
         inventory.update(|state| {
             state.is_settling = false;
-            state.has_new_dead |= requests.iter().any(|it| matches!(it.1, Outcome::Dead { .. }));
+            state.has_new_dead |=
+                requests.iter().any(|request| matches!(request.1, Outcome::Dead { .. }));
             requests.iter().for_each(|(receipt, _)| state.forget(receipt));
         });
-        if !was_awaited && !linger.is_zero() && requests.len() < LINGER_OUTCOMES_MAX {
+
+        if !was_awaited && !linger.is_zero() && requests.len() < FULL_BATCH_OUTCOMES {
             sleep(linger).await;
         }
     }
 }
 
-/// Tries once, because the outcomes wait.
+/// Stores the records of attempts. It tries only once, because the outcomes wait behind it.
 async fn store_records(engine: &dyn Subscription, records: &Records) {
     for batch in records.chunks(RECORDS_MAX) {
         if let Err(error) = engine.record_attempts(batch).await {
@@ -127,15 +141,18 @@ async fn store_records(engine: &dyn Subscription, records: &Records) {
 }
 
 fn next_batch(state: &mut State) -> Option<(Records, Vec<QueuedOutcome>)> {
-    // One request has only counted outcomes, or none. The kind of the oldest goes first.
-    let is_counted = state.outcomes.front().is_none_or(|it| it.is_counted);
-    state.outcomes.make_contiguous().sort_by_key(|it| it.is_counted != is_counted);
+    // A request has either only outcomes that count as attempts, or only others. The kind of the
+    // oldest outcome goes first.
+    let is_counted = state.outcomes.front().is_none_or(|outcome| outcome.is_counted);
+    state.outcomes.make_contiguous().sort_by_key(|outcome| outcome.is_counted != is_counted);
+
     let mut bytes = 0;
     let fitting = state.outcomes.iter().take(BATCH_MESSAGES_MAX).take_while(|outcome| {
         bytes += outcome.request.1.size();
         bytes <= BATCH_BYTES_MAX && outcome.is_counted == is_counted
     });
     let count = fitting.count().max(1).min(state.outcomes.len());
+
     state.is_settling = count > 0;
     let records = Vec::from_iter(std::mem::take(&mut state.records));
     (state.is_settling || !records.is_empty())

@@ -64,7 +64,9 @@ mod trace_context {
 
     pub(super) fn inject(span: &Span, batch: &mut [Message]) {
         let mut headers = HashMap::new();
-        get_text_map_propagator(|it| it.inject_context(&span.context(), &mut headers));
+        get_text_map_propagator(|propagator| {
+            propagator.inject_context(&span.context(), &mut headers)
+        });
         headers.retain(|_, value: &mut String| !value.is_empty());
         for message in batch {
             if !headers.keys().any(|name| message.headers.contains_key(name)) {
@@ -77,7 +79,8 @@ mod trace_context {
         if !span.is_disabled() && !message.headers.is_empty() {
             let headers: HashMap<_, _> = message.headers.clone().into_iter().collect();
             // This fails only if the program exports no traces.
-            let _ = span.set_parent(get_text_map_propagator(|it| it.extract(&headers)));
+            let _ =
+                span.set_parent(get_text_map_propagator(|propagator| propagator.extract(&headers)));
         }
     }
 }
@@ -184,7 +187,7 @@ impl<'a> Series<'a> {
         metrics::gauge!(name, self.labels()).set(value);
     }
 
-    /// Returns whether the program's recorder keeps a gauge. Only then it asks for the value.
+    /// Returns whether the program's recorder keeps this gauge.
     fn is_recorded(&self, name: &'static str) -> bool {
         let was_asked = Cell::new(false);
         #[cfg(feature = "metrics")]
@@ -213,6 +216,8 @@ impl<'a> Series<'a> {
     }
 }
 
+/// The number zero. It notes whether a recorder has read it, which one that drops the metric does
+/// not.
 #[cfg(feature = "metrics")]
 struct Zero<'a> {
     was_asked: &'a Cell<bool>,

@@ -28,6 +28,7 @@ impl Cron {
     pub fn new(expression: &str) -> Result<Self, Error> {
         let fields: Vec<_> = expression.trim_start_matches('\u{feff}').split_whitespace().collect();
         let expression = fields.join(" ");
+
         let invalid = |reason: &dyn std::fmt::Display| {
             Error::new(
                 ErrorKind::Input,
@@ -38,6 +39,7 @@ impl Cron {
         if let Some(reason) = find_ambiguity(&fields) {
             return Err(invalid(&reason));
         }
+
         let parser = CronParser::builder().seconds(Seconds::Optional).year(Year::Disallowed);
         let parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build();
         let pattern = parser.parse(&expression).map_err(|error| match error.to_string() {
@@ -46,6 +48,7 @@ impl Cron {
             }
             text => invalid(&text),
         })?;
+
         let cron = Self { expression: expression.clone(), pattern, zone: TimeZone::UTC };
         cron.next_after(SystemTime::now()).map(|_| cron).ok_or_else(|| invalid(&"it never ticks"))
     }
@@ -55,18 +58,20 @@ impl Cron {
     /// # Errors
     /// There is no such zone.
     pub fn zone(self, name: &str) -> Result<Self, Error> {
-        let zone = TimeZone::get(name.trim()).ok().filter(|it| it.iana_name().is_some());
+        let zone = TimeZone::get(name.trim()).ok().filter(|zone| zone.iana_name().is_some());
         let zone = zone.ok_or_else(|| {
             let names: Vec<_> =
-                jiff::tz::db().available().map(|it| it.as_str().to_owned()).collect();
+                jiff::tz::db().available().map(|known| known.as_str().to_owned()).collect();
             let city = format!("/{}", name.to_ascii_lowercase().replace(' ', "_"));
-            let nearest = names.iter().find(|it| it.to_ascii_lowercase().ends_with(&city));
+            let nearest = names.iter().find(|known| known.to_ascii_lowercase().ends_with(&city));
+
             let nearest = nearest.map(String::as_str).or_else(|| {
                 crate::queue::operating::nearest(
                     name,
-                    names.iter().map(String::as_str).filter(|it| it.contains('/')),
+                    names.iter().map(String::as_str).filter(|known| known.contains('/')),
                 )
             });
+
             Error::new(ErrorKind::Input, format!("unknown time zone `{name}`"))
                 .with_hint(format!("write a name such as `{}`", nearest.unwrap_or("Europe/Berlin")))
         })?;
@@ -91,7 +96,7 @@ impl Cron {
 
     /// Returns the ticks after `time`.
     pub fn ticks_after(&self, time: SystemTime) -> impl Iterator<Item = SystemTime> {
-        std::iter::successors(self.next_after(time), |it| self.next_after(*it))
+        std::iter::successors(self.next_after(time), |tick| self.next_after(*tick))
     }
 
     /// Returns the last `count` ticks after `since` and up to `until`, oldest first.
@@ -105,7 +110,8 @@ impl Cron {
         let mut span = std::time::Duration::from_secs(2);
         loop {
             let start = until.checked_sub(span).map_or(since, |start| start.max(since));
-            let mut ticks: Vec<_> = self.ticks_after(start).take_while(|it| *it <= until).collect();
+            let mut ticks: Vec<_> =
+                self.ticks_after(start).take_while(|tick| *tick <= until).collect();
             if ticks.len() >= count || start == since {
                 return ticks.split_off(ticks.len().saturating_sub(count));
             }
@@ -116,11 +122,11 @@ impl Cron {
     /// Formats a time in RFC 3339, with the offset that the zone has then.
     pub fn format(&self, time: SystemTime) -> String {
         self.zoned(time)
-            .map(|it| it.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string())
+            .map(|zoned| zoned.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string())
             .unwrap_or_default()
     }
 
-    /// Ticks are whole seconds.
+    /// Returns the time in the zone, without its fraction of a second.
     fn zoned(&self, time: SystemTime) -> Option<ZonedDateTime> {
         let second = Timestamp::try_from(time).ok()?.as_second();
         Some(Timestamp::from_second(second).ok()?.to_zoned_datetime(self.zone.clone()))
@@ -132,14 +138,16 @@ fn find_ambiguity(fields: &[&str]) -> Option<&'static str> {
     let (&weekday, others) = fields.split_last()?;
     let day = fields.len().checked_sub(3).map(|index| fields[index]);
     let is_misplaced = |(index, field): (usize, &&str)| *field == "?" && index + 3 != fields.len();
-    let has_number = weekday.split(['#', '/']).next()?.contains(|it: char| it.is_ascii_digit());
+    let has_number =
+        weekday.split(['#', '/']).next()?.contains(|letter: char| letter.is_ascii_digit());
+
     if fields[0].contains('=') {
         Some("the time zone is a setting of its own")
     } else if others.iter().enumerate().any(is_misplaced) {
         Some("it has no field for the year, and a sixth field is the seconds, which come first")
     } else if day == Some("?") && has_number {
         Some("Quartz and AWS count weekdays from 1 for Sunday, and cron from 0; use their names")
-    } else if day.is_some_and(|it| it.starts_with("*/")) && !["*", "?"].contains(&weekday)
+    } else if day.is_some_and(|day| day.starts_with("*/")) && !["*", "?"].contains(&weekday)
         || weekday.starts_with("*/") && !matches!(day, Some("*" | "?"))
     {
         Some("crons differ on a step beside the other field of days; list the days instead")
@@ -147,7 +155,7 @@ fn find_ambiguity(fields: &[&str]) -> Option<&'static str> {
         .iter()
         .rev()
         .zip([7, 12, 31, 24, 60, 60])
-        .any(|(it, count)| has_step_over(it, count))
+        .any(|(field, count)| has_step_over(field, count))
     {
         Some("a step starts again with each hour or day, so it cannot be longer than its field")
     } else {
@@ -156,7 +164,9 @@ fn find_ambiguity(fields: &[&str]) -> Option<&'static str> {
 }
 
 fn has_step_over(field: &str, count: u32) -> bool {
-    field.split(',').any(|part| part.split_once('/').and_then(|it| it.1.parse().ok()) > Some(count))
+    field
+        .split(',')
+        .any(|part| part.split_once('/').and_then(|step| step.1.parse().ok()) > Some(count))
 }
 
 #[cfg(test)]

@@ -117,6 +117,7 @@ impl Schedule {
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
         let handler = Arc::new(handler);
+
         let act = |run, turn: Turn| {
             let schedule = self.clone();
             let handler = handler.clone();
@@ -127,6 +128,7 @@ impl Schedule {
                 schedule.run_tick(run, turn, interrupt.clone(), work).await
             })
         };
+
         self.serve(&worker, None, pending(), act).await
     }
 
@@ -188,6 +190,7 @@ impl Schedule {
         message: impl Fn(Tick) -> Message,
     ) -> Result<(), Error> {
         queue.guarantees().await?;
+
         let act = |_, turn: Turn| {
             let message = message(turn.tick);
             let sending = self.send_tick(turn, &queue, message);
@@ -198,6 +201,7 @@ impl Schedule {
                 }
             }
         };
+
         self.serve(&worker, Some(&queue), pending(), act).await
     }
 

@@ -11,10 +11,11 @@ use super::Cron;
 use super::record::PREFIX;
 use crate::queue::retry::{Denials, persist_while_full};
 
-/// Follows the start in the payload of a process that heeds pauses and triggers.
+/// The mark after the start time in the payload of a process that obeys pauses and triggers. Older
+/// releases do not.
 const CONTROLLABLE: char = '+';
 
-/// This process's place among them.
+/// This process's membership in the group of the schedule's processes.
 pub(super) struct Peers {
     group: Group,
     lease: Duration,
@@ -30,12 +31,13 @@ impl Peers {
             format!("{start:020}{CONTROLLABLE} {} {}", cron.expression(), cron.zone_name());
         let membership =
             persist_while_full(|| group.join(&payload).lease(lease).into_future()).await?;
+
         Ok(Self { group, lease, payload, membership })
     }
 
     /// Joins again each time that the membership is lost.
     #[compile_once]
-    pub(super) async fn stay(&self) -> Error {
+    pub(super) async fn stay_member(&self) -> Error {
         self.membership.lost().await;
         let mut denials = Denials::default();
         loop {
@@ -48,23 +50,30 @@ impl Peers {
         }
     }
 
-    /// Returns the times of the newest process if they differ from those of this one.
-    pub(super) async fn other_times(&self) -> Result<Option<String>, Error> {
+    /// Returns the expression and zone of the newest process, if they differ from those of this
+    /// one.
+    pub(super) async fn newer_expression(&self) -> Result<Option<String>, Error> {
         let members = persist_while_full(|| self.group.members()).await?;
-        let payloads = members.iter().map(|it| String::from_utf8_lossy(&it.payload).into_owned());
-        let newest = payloads.filter(|it| *it > self.payload).max();
-        let times = |payload: &str| payload.split_once(' ').map(|it| it.1.to_owned());
-        Ok(newest.and_then(|it| times(&it)).filter(|it| Some(it) != times(&self.payload).as_ref()))
+        let payloads =
+            members.iter().map(|member| String::from_utf8_lossy(&member.payload).into_owned());
+        let newest = payloads.filter(|payload| *payload > self.payload).max();
+        let times = |payload: &str| payload.split_once(' ').map(|parts| parts.1.to_owned());
+        Ok(newest
+            .and_then(|payload| times(&payload))
+            .filter(|newest| Some(newest) != times(&self.payload).as_ref()))
     }
 }
 
 /// Returns the number of a schedule's processes. Fails if one would ignore a pause or a trigger.
 pub(super) async fn count_controllable(client: &Client, name: &str) -> Result<usize, Error> {
     let members = client.group(&format!("{PREFIX}{name}")).members().await?;
-    let mut payloads = members.iter().map(|it| String::from_utf8_lossy(&it.payload));
-    if payloads.all(|it| it.split(' ').next().is_some_and(|start| start.contains(CONTROLLABLE))) {
+    let mut payloads = members.iter().map(|member| String::from_utf8_lossy(&member.payload));
+    if payloads
+        .all(|payload| payload.split(' ').next().is_some_and(|start| start.contains(CONTROLLABLE)))
+    {
         return Ok(members.len());
     }
+
     let message = format!("a process of an older release runs the schedule `{name}`");
     Err(Error::new(ErrorKind::Unsupported, message)
         .with_hint("upgrade or stop it, because it ignores pauses and triggers"))

@@ -14,7 +14,7 @@ use crate::queue::retry::persist_while_full;
 
 /// The start of the name of each schedule's key, lock and group.
 pub(super) const PREFIX: &str = "althing/schedules/";
-/// The reason of a tick that has no outcome, and runs no more.
+/// The reason of the failure of a tick whose process has ended without storing an outcome.
 pub(super) const ABANDONED: &str = "its process has ended";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ pub(super) struct Record {
     pub(super) time_limit: Option<Duration>,
     /// The ID of the last trigger whose tick has started.
     pub(super) trigger: Option<u64>,
-    /// The Unix time at which the key was created. Older clients drop it.
+    /// The Unix time at which the key was created. A write of an older release removes this field.
     pub(super) created: Option<u64>,
     /// Tells a writer whether the write with an unknown outcome was its own.
     nonce: u64,
@@ -56,7 +56,8 @@ pub(super) struct Sent {
 }
 
 impl Record {
-    /// Returns the stored record. If there is none, stores one by which no tick is missed yet.
+    /// Returns the stored record. If there is none, it stores a new one, for which only later ticks
+    /// are due.
     pub(super) async fn read_or_start(
         client: &Client,
         key: &str,
@@ -67,6 +68,7 @@ impl Record {
             if let Some(entry) = persist_while_full(|| kv.get(key)).await? {
                 return Self::decode(&entry);
             }
+
             let now = unix(clock::system_time());
             let mut record = Self { passed: now, created: Some(now), ..Self::default() };
             record.set_cron(cron);
@@ -101,13 +103,15 @@ impl Record {
         let write = Write::put(key, serde_json::to_vec(self).expect("a record is JSON"));
         let write =
             if self.revision == 0 { write.if_absent() } else { write.if_revision(self.revision) };
+
         let kv = client.kv();
         let mut revision = persist_while_full(|| kv.write(write.clone())).await?;
+
         if revision.is_none() {
             // A repeated write fails if the first has taken effect.
             let found =
                 persist_while_full(|| kv.get(key)).await?.as_ref().map(Self::decode).transpose()?;
-            revision = found.filter(|it| it.nonce == self.nonce).map(|it| it.revision);
+            revision = found.filter(|found| found.nonce == self.nonce).map(|found| found.revision);
         }
         Ok(revision.map(|revision| self.revision = revision).is_some())
     }
@@ -142,10 +146,10 @@ pub async fn delete(client: &Client, name: &str) -> Result<(), Error> {
 pub(super) async fn check_exists(client: &Client, name: &str) -> Result<(), Error> {
     let entries = client.kv().list(PREFIX).await?;
     let names = entries.iter().map(|entry| &entry.key[PREFIX.len()..]);
-    if names.clone().any(|it| it == name) {
+    if names.clone().any(|known| known == name) {
         return Ok(());
     }
-    let hint = nearest(name, names).map(|it| format!("did you mean `{it}`?"));
+    let hint = nearest(name, names).map(|similar| format!("did you mean `{similar}`?"));
     Err(Error::new(ErrorKind::NotFound, format!("the schedule `{name}` does not exist"))
         .with_hint(hint.unwrap_or_else(|| "check the name and the engine's URL".to_owned())))
 }

@@ -21,8 +21,8 @@ use crate::queue::{Message, Queue, check_message};
 use crate::work::roster::Source;
 use crate::work::{Ending, Failure, Finish, Interrupt, Limits, Run, Worker};
 
-/// How long before the next tick one without its lock is interrupted. Half of that is its time to
-/// clean up, and half allows for the clocks of other machines.
+/// A tick that has lost its lock is interrupted this long before the next tick. Half of the time is
+/// for its cleanup, and half for the clocks of other machines.
 const OVERLAP_MARGIN: Duration = Duration::from_secs(6);
 
 impl Schedule {
@@ -35,6 +35,7 @@ impl Schedule {
         act: impl Fn(Arc<Run>, Turn) -> F,
     ) -> Result<(), Error> {
         self.validate()?;
+
         let mut stop = std::pin::pin!(stop);
         let peers = tokio::select! {
             biased;
@@ -42,11 +43,12 @@ impl Schedule {
             () = worker.slots.draining() => return Ok(()),
             peers = self.begin() => peers?,
         };
+
         let run = Run::new(worker, Source::new("schedule", self.name.clone()));
         let turns = self.turns(worker, destination, &peers);
         let start = |turn| act(run.clone(), turn);
         tokio::select! {
-            error = peers.stay() => Err(error),
+            error = peers.stay_member() => Err(error),
             never = self.triggers.follow(&self.client) => match never {},
             result = run.serve(&self.client, stop, turns, start) => result,
         }
@@ -65,6 +67,7 @@ impl Schedule {
             is_stored = turn.record.store(&self.client, &key) => is_stored?,
             () = run.interrupted() => false,
         };
+
         if is_stored {
             turn.record.outcome = Some(self.attempt(&run, &mut turn, &interrupt, work).await);
             if self.missed == Missed::Skip {
@@ -72,6 +75,7 @@ impl Schedule {
             }
             let _ = timeout(FINISH_TIMEOUT, turn.record.store(&self.client, &key)).await;
         }
+
         turn.end().await;
         Ok(())
     }
@@ -84,9 +88,10 @@ impl Schedule {
     ) -> Result<(), Error> {
         let due = self.cron.format(turn.tick.time);
         // An extra tick can share its second with another tick, and is no duplicate of that.
-        let extra = turn.trigger.map(|it| format!("#{}", it.id)).unwrap_or_default();
+        let extra = turn.trigger.map(|trigger| format!("#{}", trigger.id)).unwrap_or_default();
         let id = format!("{}@{due}{extra}", self.name);
-        // Messages with a delay are meant to wait beside each other.
+
+        // A message with a delay is meant to wait, so the next tick does not wait for it.
         turn.record.message = message.delay.is_zero().then(|| id.clone());
         let (_, name) = queue.open().await?;
         turn.record.sent[0] = Some(Sent {
@@ -94,15 +99,18 @@ impl Schedule {
             group: name.group().to_owned(),
             id: id.clone(),
         });
+
         let message = message.id(id).header("tick", &due);
         check_message(queue.guarantees().await?, &message)?;
-        // Without the lock, the next holder sends it.
+
+        // If the lock is lost meanwhile, its next holder sends the message.
         if let Ok(sent) = turn.guard.run(persist_while_full(|| queue.send(message.clone()))).await {
             sent?;
             logging::info!(schedule = self.name, tick = due, "a tick is sent");
             turn.record.outcome = Some(Ok(()));
             turn.record.store(&self.client, &self.key()).await?;
         }
+
         turn.end().await;
         Ok(())
     }
@@ -136,6 +144,7 @@ impl Schedule {
         let schedule = &self.name;
         let due = self.cron.format(tick.time);
         logging::info!(schedule, tick = due, "a tick starts");
+
         let span = logging::info_span!("tick", schedule, tick = due);
         let deadline = self.time_limit.map(|limit| clock::now().saturating_add(limit));
         let limits = Limits { lost: self.lost(guard, time(record.passed)), deadline };
@@ -151,6 +160,7 @@ impl Schedule {
             Finish::Interrupted(Ending::Lost, _) => "the lock was lost".to_owned(),
             Finish::Interrupted(Ending::Stop, _) => "its worker has stopped".to_owned(),
         };
+
         let reason = storable_reason(&reason);
         logging::warn!(schedule, tick = due, reason, "a tick has failed");
         Err(reason)
@@ -164,9 +174,12 @@ impl Schedule {
     async fn lost(&self, guard: &mut Guard, passed: SystemTime) -> Duration {
         loop {
             let loss = guard.lost().await;
+
             let latest = self.cron.next_after(passed).map(|next| next - OVERLAP_MARGIN);
-            let latest = latest.filter(|it| *it > clock::system_time() && loss != Loss::Removed);
+            let latest =
+                latest.filter(|latest| *latest > clock::system_time() && loss != Loss::Removed);
             let Some(latest) = latest else { return guard.grace() };
+
             logging::warn!(
                 schedule = self.name,
                 "the lock is lost; the tick may go on until the next"

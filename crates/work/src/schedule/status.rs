@@ -52,7 +52,7 @@ pub struct Status {
 impl Status {
     /// Returns its times, unless this version cannot read them.
     pub fn cron(&self) -> Option<Cron> {
-        Cron::new(&self.expression).and_then(|it| it.zone(&self.zone)).ok()
+        Cron::new(&self.expression).and_then(|cron| cron.zone(&self.zone)).ok()
     }
 }
 
@@ -80,74 +80,90 @@ async fn describe(client: &Client, entries: Vec<Entry>) -> Result<Vec<Status>, E
 async fn describe_one(client: &Client, entry: &Entry) -> Result<Status, Error> {
     let record = Record::decode(entry)?;
     let [sent, sent_before] = &record.sent;
+
     let ending = match sent {
-        Some(sent) => ending_of(client, sent).await?,
+        Some(sent) => outcome_of_message(client, sent).await?,
         None if record.last.is_some() && record.outcome.is_none() => {
             is_abandoned(client, entry).await?.then(|| Err(ABANDONED.to_owned()))
         }
         None => record.outcome.clone(),
     };
+
     let failure = match (&ending, sent_before) {
         (Some(ending), _) => ending.clone().err(),
-        (None, Some(before)) => ending_of(client, before).await?.and_then(Result::err),
+        (None, Some(before)) => outcome_of_message(client, before).await?.and_then(Result::err),
         (None, None) => record.earlier_failure,
     };
+
     let name = &entry.key[PREFIX.len()..];
     let pause = Pause::read(client, name).await?;
-    let message = |it: &Sent| Some((GroupName::new(&it.queue, &it.group).ok()?, it.id.clone()));
+    let message =
+        |sent: &Sent| Some((GroupName::new(&sent.queue, &sent.group).ok()?, sent.id.clone()));
+
     let mut status = Status {
         name: name.to_owned(),
         expression: record.expression,
         zone: record.zone,
-        last: record.last.map(|it| (time(it.0), it.1)),
+        last: record.last.map(|last| (time(last.0), last.1)),
         is_only_sent: sent.is_some() && ending.is_none(),
         outcome: ending.or(record.outcome),
         processes: client.group(&entry.key).members().await?.len(),
         is_paused: pause == Pause::Lasting,
         is_triggered: Trigger::read(client, name)
             .await?
-            .is_some_and(|it| Some(it.id) != record.trigger),
+            .is_some_and(|trigger| Some(trigger.id) != record.trigger),
         due: None,
         started: record.started.map(time),
         time_limit: record.time_limit,
         message: sent.as_ref().and_then(message),
         failure,
     };
+
     let passed = time(record.passed).max(pause.skips_until(clock::system_time()));
-    status.due = status.cron().and_then(|it| it.next_after(passed)).filter(|_| !status.is_paused);
+    status.due =
+        status.cron().and_then(|cron| cron.next_after(passed)).filter(|_| !status.is_paused);
     Ok(status)
 }
 
 async fn is_abandoned(client: &Client, entry: &Entry) -> Result<bool, Error> {
-    let is_free = client.list_members(Kind::Lock, &entry.key).await.is_ok_and(|it| it.is_empty());
+    let is_free =
+        client.list_members(Kind::Lock, &entry.key).await.is_ok_and(|members| members.is_empty());
     // A tick can end between the two reads, which changes the key.
     Ok(is_free && client.kv().get(&entry.key).await?.as_ref() == Some(entry))
 }
 
 /// Returns how the message of a tick has ended. It can be on another engine, or forgotten.
-async fn ending_of(client: &Client, sent: &Sent) -> Result<Option<Result<(), String>>, Error> {
+async fn outcome_of_message(
+    client: &Client,
+    sent: &Sent,
+) -> Result<Option<Result<(), String>>, Error> {
     /// One failed attempt is an ordinary retry.
     const FAILURES_MIN: u32 = 2;
     /// A cluster reads the whole backlog ahead of an unfinished message.
     const SEARCH_TIME: Duration = Duration::from_millis(200);
+
     let queue = Queue::new(client, &sent.queue).group(&sent.group);
     match queue.guarantees().await {
         Ok(guarantees) if guarantees.supports(Feature::Peek) => {}
         Err(error) if error.is_transient() => return Err(error),
         _ => return Ok(None),
     }
+
     let found = match timeout(SEARCH_TIME, queue.find(&sent.id)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::Denied => None,
         Ok(found) => found?,
         Err(_) if queue.is_unfinished(&sent.id).await? => None,
         Err(_) => queue.find(&sent.id).await?,
     };
+
     Ok(match found {
         Some(Found::Done) => Some(Ok(())),
         Some(Found::Stored(Stage::Dead, peeked)) => peeked.reason.map(Err),
-        Some(Found::Stored(_, peeked)) => {
-            peeked.attempt.filter(|it| it.number >= FAILURES_MIN).and_then(|it| it.error).map(Err)
-        }
+        Some(Found::Stored(_, peeked)) => peeked
+            .attempt
+            .filter(|attempt| attempt.number >= FAILURES_MIN)
+            .and_then(|attempt| attempt.error)
+            .map(Err),
         _ => None,
     })
 }

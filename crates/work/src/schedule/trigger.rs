@@ -67,7 +67,7 @@ impl Triggers {
             sleep(POLL).await;
             match client.kv().list(PREFIX).await {
                 Ok(found) => {
-                    _ = self.keys.send_replace(found.into_iter().map(|it| it.key).collect())
+                    _ = self.keys.send_replace(found.into_iter().map(|entry| entry.key).collect())
                 }
                 Err(error) => logging::debug!(%error, "cannot look for triggered schedules"),
             }
@@ -90,6 +90,7 @@ pub async fn trigger(client: &Client, name: &str) -> Result<(), Error> {
         let message = format!("no process runs the schedule `{name}`");
         return Err(Error::new(ErrorKind::NotFound, message).with_hint("start one first"));
     }
+
     let now = clock::system_time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     client.kv().put(&key(name), now.as_micros().to_string()).await.map(drop)
 }

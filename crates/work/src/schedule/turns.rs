@@ -38,25 +38,27 @@ pub(super) struct Turn {
     pub(super) trigger: Option<Trigger>,
     /// `None` for a tick that is only sent.
     _slot: Option<OwnedSemaphorePermit>,
-    /// Keeps this process from the next tick.
-    _own: OwnedSemaphorePermit,
+    /// Keeps this process from starting its next tick before this one has ended.
+    _one_at_a_time: OwnedSemaphorePermit,
 }
 
 impl Turn {
     #[compile_once]
     pub(super) async fn end(self) {
-        // Otherwise the lease expires.
+        // If the release fails, the lease expires.
         let _ = timeout(FINISH_TIMEOUT, self.guard.release()).await;
     }
 }
 
 impl Schedule {
-    /// Joins the other processes, and stores the expression if it is new. It has missed no tick.
+    /// Joins the other processes, and stores the expression if it is new. No earlier tick of a new
+    /// expression counts as missed.
     #[compile_once]
     pub(super) async fn begin(&self) -> Result<Peers, Error> {
         let key = self.key();
         let schedule = &self.name;
         let peers = Peers::join(self.client.group(&key), self.lease, &self.cron).await?;
+
         loop {
             let mut record = Record::read_or_start(&self.client, &key, &self.cron).await?;
             if time(record.passed) > clock::system_time() + TOLERANCE {
@@ -64,9 +66,11 @@ impl Schedule {
                 let remedy = "correct the clocks, and delete the schedule";
                 logging::warn!(schedule, until, "the last tick is in the future; {remedy}");
             }
+
             if record.has_cron(&self.cron) {
                 return Ok(peers);
             }
+
             let before = format!("{} {}", record.expression, record.zone);
             record.passed = record.passed.max(unix(clock::system_time()));
             record.set_cron(&self.cron);
@@ -88,24 +92,29 @@ impl Schedule {
         known: &mut Option<Record>,
         own: OwnedSemaphorePermit,
     ) -> Result<Turn, Error> {
-        let never = || Error::new(ErrorKind::Input, "the schedule has ended");
+        let has_ended = || Error::new(ErrorKind::Input, "the schedule has ended");
         let mut passed = time(self.record(known).await?.passed);
+
         loop {
-            self.wait_for_tick(self.cron.next_after(passed).ok_or_else(never)?, known).await?;
+            self.wait_for_tick(self.cron.next_after(passed).ok_or_else(has_ended)?, known).await?;
+
             let slot = match destination {
                 None => Some(worker.slots.acquire(1).await),
                 Some(_) => None,
             };
             let guard = self.lock().await?;
+
             let mut record = self.record(known).await?;
             passed = passed.max(time(record.passed));
             let now = clock::system_time();
             passed = self.skip_paused(passed, now).await?;
-            let trigger = self.open_trigger(&record).await?;
+
+            let trigger = self.pending_trigger(&record).await?;
             let is_due =
                 trigger.is_some() || self.cron.next_after(passed).is_some_and(|next| next <= now);
             let is_behind = is_due && self.is_behind(destination, &record).await?;
-            if let Some(times) = peers.other_times().await? {
+
+            if let Some(times) = peers.newer_expression().await? {
                 let schedule = &self.name;
                 logging::warn!(schedule, times, "a newer process has other times; standing by");
             } else if !is_behind
@@ -113,23 +122,26 @@ impl Schedule {
             {
                 // An extra tick replaces none of the others.
                 record.passed = unix(if trigger.is_some() { passed } else { time });
-                record.trigger = trigger.map(|it| it.id).or(record.trigger);
+                record.trigger = trigger.map(|trigger| trigger.id).or(record.trigger);
                 record.start(time, &worker.machine, &self.cron);
                 record.time_limit = self.time_limit;
                 let tick = Tick { time, token: guard.token() };
-                return Ok(Turn { tick, trigger, guard, record, _slot: slot, _own: own });
+                return Ok(Turn { tick, trigger, guard, record, _slot: slot, _one_at_a_time: own });
             }
+
             let _ = timeout(FINISH_TIMEOUT, guard.release()).await;
             if !is_behind {
                 passed = passed.max(now);
                 continue;
             }
+
             let id = record.message.as_deref();
             logging::warn!(schedule = self.name, id, "a tick waits for the message before it");
             let mut backoff = MESSAGE_PAUSE;
             while self.is_behind(destination, &record).await? {
                 backoff.pause().await;
             }
+
             if self.missed == Missed::Skip {
                 passed = self.skip_missed(passed);
             }
@@ -145,7 +157,7 @@ impl Schedule {
     /// Drops the ticks after `passed` up to now, and returns the new value of `passed`.
     pub(super) fn skip_missed(&self, passed: SystemTime) -> SystemTime {
         let now = clock::system_time();
-        if let Some((from, until)) = self.span_of_ticks(passed, now) {
+        if let Some((from, until)) = self.format_range(passed, now) {
             logging::warn!(schedule = self.name, from, until, "missed ticks are skipped");
         }
         passed.max(now)
@@ -155,15 +167,15 @@ impl Schedule {
     async fn skip_paused(&self, passed: SystemTime, now: SystemTime) -> Result<SystemTime, Error> {
         let pause = persist_while_full(|| Pause::read(&self.client, &self.name)).await?;
         let end = pause.skips_until(now);
-        if let Some((from, until)) = self.span_of_ticks(passed, end) {
+        if let Some((from, until)) = self.format_range(passed, end) {
             logging::info!(schedule = self.name, from, until, "ticks are skipped for a pause");
         }
         Ok(passed.max(end))
     }
 
     /// Formats the first tick after `passed`, and `end`, unless that tick is later.
-    fn span_of_ticks(&self, passed: SystemTime, end: SystemTime) -> Option<(String, String)> {
-        let first = self.cron.next_after(passed).filter(|it| *it <= end)?;
+    fn format_range(&self, passed: SystemTime, end: SystemTime) -> Option<(String, String)> {
+        let first = self.cron.next_after(passed).filter(|first| *first <= end)?;
         Some((self.cron.format(first), self.cron.format(end)))
     }
 
@@ -179,20 +191,22 @@ impl Schedule {
                 () = self.triggers.seen(&self.name) => false,
             }
         };
+
         if clock::system_time() < due - RESTORE_LEAD {
             if !reaches(due - RESTORE_LEAD).await {
                 return Ok(());
             }
             self.record(known).await?;
         }
+
         reaches(due).await;
         Ok(())
     }
 
     /// Returns a request whose tick has not started, and deletes one whose tick has.
-    async fn open_trigger(&self, record: &Record) -> Result<Option<Trigger>, Error> {
+    async fn pending_trigger(&self, record: &Record) -> Result<Option<Trigger>, Error> {
         let mut trigger = persist_while_full(|| Trigger::read(&self.client, &self.name)).await?;
-        if let Some(served) = trigger.take_if(|it| Some(it.id) == record.trigger) {
+        if let Some(served) = trigger.take_if(|trigger| Some(trigger.id) == record.trigger) {
             served.delete(&self.client, &self.name).await?;
         }
         Ok(trigger)
@@ -202,11 +216,11 @@ impl Schedule {
     async fn record(&self, known: &mut Option<Record>) -> Result<Record, Error> {
         let record = Record::read_or_start(&self.client, &self.key(), &self.cron).await?;
         if let Some(before) = known.replace(record.clone())
-            && let Some(created) = record.created.filter(|it| Some(*it) != before.created)
+            && let Some(created) = record.created.filter(|created| Some(*created) != before.created)
         {
             let schedule = &self.name;
             logging::warn!(schedule, "the schedule was deleted, or the engine has lost its data");
-            if let Some((from, until)) = self.span_of_ticks(time(before.passed), time(created)) {
+            if let Some((from, until)) = self.format_range(time(before.passed), time(created)) {
                 logging::warn!(schedule, from, until, "ticks that may not have run are skipped");
             }
         }
@@ -225,13 +239,15 @@ impl Schedule {
 
     /// Applies the rule for missed ticks, and logs those that it drops.
     fn choose(&self, passed: SystemTime, now: SystemTime) -> Option<SystemTime> {
-        let first = self.cron.next_after(passed).filter(|it| *it <= now)?;
+        let first = self.cron.next_after(passed).filter(|first| *first <= now)?;
+
         let (since, count) = match self.missed {
             Missed::Latest => (passed, 1),
             Missed::Skip => (passed.max(now - TOLERANCE), 1),
             Missed::All => (passed, BACKLOG_MAX),
         };
         let chosen = self.cron.last_ticks(since, now, count).first().copied();
+
         if chosen != Some(first) {
             let from = self.cron.format(first);
             let until = self.cron.format(chosen.unwrap_or(now));

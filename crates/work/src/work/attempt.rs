@@ -26,7 +26,7 @@ pub struct Attempt {
     time_limit: Option<Duration>,
     interrupt: Interrupt,
     hold: Option<Arc<Hold>>,
-    /// Only a step of a saga has a place for it.
+    /// Where the handler puts its result. Only the step of a saga has one.
     result: Option<Arc<Mutex<Option<Box<RawValue>>>>>,
 }
 

@@ -31,13 +31,13 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Consuming {
     worker: Worker,
     pub(crate) consumer: Consumer,
-    pace: Pace,
+    intake: Intake,
     confirms: bool,
 }
 
-/// When a source takes messages.
+/// When a source stops taking messages, and whether it takes them only on demand.
 #[derive(Clone, Debug, Default)]
-struct Pace {
+struct Intake {
     idle_max: Option<Duration>,
     demand: Option<Arc<Semaphore>>,
 }
@@ -51,12 +51,12 @@ struct Offer<T> {
 
 impl Consuming {
     pub(super) fn new(worker: Worker, consumer: Consumer) -> Self {
-        Self { worker, consumer, pace: Pace::default(), confirms: false }
+        Self { worker, consumer, intake: Intake::default(), confirms: false }
     }
 
     /// Returns once no attempt runs, and no message has been ready for this time.
     pub const fn until_idle(mut self, time: Duration) -> Self {
-        self.pace.idle_max = Some(time);
+        self.intake.idle_max = Some(time);
         self
     }
 
@@ -67,10 +67,11 @@ impl Consuming {
         self
     }
 
-    /// Starts one attempt for each permit, for a language whose running task blocks the next.
+    /// Starts one attempt for each permit of `demand`. That suits a language in which a running
+    /// task blocks the start of the next.
     #[doc(hidden)]
     pub fn on_demand(mut self, demand: Arc<Semaphore>) -> Self {
-        self.pace.demand = Some(demand);
+        self.intake.demand = Some(demand);
         self
     }
 
@@ -101,12 +102,14 @@ impl Consuming {
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
-        let Self { worker, consumer, pace, confirms } = self;
+        let Self { worker, consumer, intake, confirms } = self;
         let run = Run::new(&worker, Source::new("queue", consumer.names()));
+
         let handler = Arc::new(handler);
         let start = |offer| spawned(attempt(run.clone(), offer, handler.clone(), confirms));
-        let offers = offers(&worker, &consumer, pace, admit);
+        let offers = offers(&worker, &consumer, intake, admit);
         let result = run.serve(&consumer.client, pending(), offers, start).await;
+
         consumer.close().await;
         result
     }
@@ -156,7 +159,7 @@ impl Consumer {
         let worker = Worker::new(concurrency.try_into().unwrap_or(u32::MAX));
         let run = Run::new(&worker, Source::new("queue", self.names()));
 
-        let offers = offers(&worker, self, Pace::default(), |_| Ok(()));
+        let offers = offers(&worker, self, Intake::default(), |_| Ok(()));
         let start = |offer| borrowed_attempt(&run, offer, &handler);
         run.serve(&self.client, stop, offers, start).await
     }
@@ -170,10 +173,12 @@ async fn attempt<T, F: Future<Output = Result<(), Failure>>>(
 ) -> Result<(), Error> {
     let interrupt = Interrupt::default();
     let _closing = interrupt.close_on_drop();
+
     let span = delivery.span();
     let attempt = Attempt::new(&mut delivery, interrupt.clone());
     let work = async { handler(admitted, attempt).await };
     let finish = run.supervise(limits(&delivery), &interrupt, span, work).await;
+
     conclude(&run, delivery, finish, confirms).await;
     drop(slot);
     Ok(())
@@ -203,7 +208,8 @@ fn limits(delivery: &Delivery) -> Limits<impl Future<Output = Duration>> {
     Limits { lost, deadline: delivery.deadline() }
 }
 
-/// Stores the outcome. An only attempt waits for that, or a crash of the next would leave it dead.
+/// Stores the outcome. A message with only one attempt waits until it is stored, because a crash in
+/// the next handler would otherwise make it dead.
 async fn conclude(run: &Run, delivery: Delivery, finish: Finish<(), Failure>, confirms: bool) {
     let note = |failure| run.activity.outcomes.add(&delivery, failure);
     match &finish {
@@ -213,6 +219,7 @@ async fn conclude(run: &Run, delivery: Delivery, finish: Finish<(), Failure>, co
         Finish::Interrupted(Ending::TimeLimit, _) => note(Some("it exceeded its time limit")),
         _ => {}
     }
+
     let must_confirm = confirms || delivery.is_only_attempt();
     if must_confirm && !matches!(finish, Finish::Interrupted(Ending::Lost, _)) {
         let id = delivery.message().id.clone();
@@ -255,43 +262,47 @@ fn fail(mut delivery: Delivery, Failure { next, reason, detail }: Failure) -> Se
 fn offers<'a, T: Send + 'static>(
     worker: &'a Worker,
     consumer: &'a Consumer,
-    pace: Pace,
+    intake: Intake,
     admit: impl Fn(&mut Delivery) -> Result<T, Failure> + Send + Sync + 'static,
 ) -> BoxStream<'a, Result<Offer<T>, Error>> {
     if worker.slots.count > 1 {
         consumer.isolate();
     }
-    let receiver = Receiver { worker, consumer, pace, admit };
-    let next = |receiver: Receiver<'a, _>| async move {
+
+    let receiver = MessageSource { worker, consumer, intake, admit };
+    let next = |receiver: MessageSource<'a, _>| async move {
         Ok(receiver.next().await?.map(|offer| (offer, receiver)))
     };
     try_unfold(receiver, next).boxed()
 }
 
 /// Takes messages for free slots. Its end gives back those that are claimed ahead.
-struct Receiver<'a, A> {
+struct MessageSource<'a, A> {
     worker: &'a Worker,
     consumer: &'a Consumer,
-    pace: Pace,
+    intake: Intake,
     admit: A,
 }
 
-impl<A> Receiver<'_, A> {
+impl<A> MessageSource<'_, A> {
     async fn next<T>(&self) -> Result<Option<Offer<T>>, Error>
     where
         A: Fn(&mut Delivery) -> Result<T, Failure>,
     {
-        if let Some(demand) = &self.pace.demand {
+        if let Some(demand) = &self.intake.demand {
             let Ok(permit) = demand.acquire().await else { return Ok(None) };
             permit.forget();
         }
+
         let mut denials = Denials::default();
         loop {
             self.worker.slots.free().await;
             let Some(received) = denials.outlast(self.receive().await).await? else { continue };
             let Some(mut delivery) = received else { return Ok(None) };
+
             delivery.release_on_drop();
             delivery.labels.machine = Some(self.worker.machine.clone());
+
             match (self.admit)(&mut delivery) {
                 Ok(admitted) => {
                     let Some(slot) = self.worker.slots.take(1).await else { continue };
@@ -305,7 +316,7 @@ impl<A> Receiver<'_, A> {
 
     /// Returns `None` if the worker has been idle for long enough.
     async fn receive(&self) -> Result<Option<Delivery>, Error> {
-        let Some(mut idle_max) = self.pace.idle_max else {
+        let Some(mut idle_max) = self.intake.idle_max else {
             return self.consumer.receive().await.map(Some);
         };
         loop {
@@ -314,6 +325,7 @@ impl<A> Receiver<'_, A> {
                 delivery = self.consumer.receive() => Some(delivery?),
                 () = self.consumer.holds_nothing() => self.consumer.receive_within(idle_max).await?,
             };
+
             if received.is_some() || !self.consumer.is_held_back().await? {
                 return Ok(received);
             }
@@ -322,7 +334,7 @@ impl<A> Receiver<'_, A> {
     }
 }
 
-impl<A> Drop for Receiver<'_, A> {
+impl<A> Drop for MessageSource<'_, A> {
     fn drop(&mut self) {
         self.consumer.release_buffered();
     }

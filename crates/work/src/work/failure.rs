@@ -76,9 +76,11 @@ impl<E: Into<Box<dyn Error>>> From<E> for Failure {
     fn from(error: E) -> Self {
         /// An error can name itself as its source.
         const CAUSES_MAX: usize = 20;
+
         let error = error.into();
         let mut reason = error.to_string();
-        for cause in std::iter::successors(error.source(), |&it| it.source()).take(CAUSES_MAX) {
+        for cause in std::iter::successors(error.source(), |&cause| cause.source()).take(CAUSES_MAX)
+        {
             let cause = cause.to_string();
             // Many errors print their source too.
             if !reason.contains(&cause) {

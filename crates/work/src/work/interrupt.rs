@@ -30,7 +30,7 @@ pub enum Ending {
     Stop,
 }
 
-// Each value is set once, in one step.
+// A panic cannot leave it half changed: each value is set once, in one step.
 impl UnwindSafe for Interrupt {}
 impl RefUnwindSafe for Interrupt {}
 
@@ -51,7 +51,7 @@ impl Interrupt {
         self.0.closed.wait().await;
     }
 
-    /// The first ending stays.
+    /// Tells the attempt to end. A later reason does not replace the first.
     pub(super) fn raise(&self, ending: Ending) {
         let _ = self.0.ending.set(ending);
     }

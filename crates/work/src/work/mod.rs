@@ -1,4 +1,4 @@
-//! The worker, which runs all work under a lease: messages, [tasks](crate::tasks), jobs and ticks.
+//! The worker, which runs all work under a lease: messages, tasks, jobs and ticks.
 //!
 //! `althing::work` has the documentation for users.
 

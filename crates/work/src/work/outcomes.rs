@@ -1,4 +1,5 @@
-//! How the last attempts have ended. An engine counts no failures, so the workers tell their share.
+//! How the last attempts have ended. An engine counts no failures, so each worker publishes its
+//! own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,10 +17,11 @@ pub(super) struct Outcomes(Mutex<BTreeMap<GroupName, ByTask>>);
 
 type ByTask = BTreeMap<Option<Arc<str>>, Window>;
 
+/// The last attempts at one task.
 #[derive(Debug, Default)]
 struct Window {
     count: u32,
-    /// A bit for each attempt.
+    /// A bit for each attempt, which is set if it has failed. The lowest is the latest.
     failures: u64,
     reason: String,
 }
@@ -32,6 +34,7 @@ impl Outcomes {
             Some(tasks) => tasks,
             None => windows.entry(group.clone()).or_default(),
         };
+
         let window = tasks.entry(delivery.labels.task.clone()).or_default();
         window.count = u64::BITS.min(window.count + 1);
         window.failures = window.failures << 1 | u64::from(failure.is_some());
@@ -52,7 +55,8 @@ impl Outcomes {
                 reason: (*failures != 0).then(|| reason.clone()),
             }));
         }
-        all.sort_by_key(|it| std::cmp::Reverse((it.failed, it.done)));
+
+        all.sort_by_key(|recent| std::cmp::Reverse((recent.failed, recent.done)));
         all.truncate(PUBLISHED_MAX);
         all
     }

@@ -33,7 +33,7 @@ pub(crate) struct Section {
     pub(crate) group: &'static str,
     /// The start of the keys that ask a worker to drain.
     requests: &'static str,
-    /// The time before a worker joins, which spares a short run the requests.
+    /// The time before a worker joins. A shorter run thus makes no request for the list.
     first_pause: Duration,
     /// The interval at which a worker publishes its changes and looks for a request.
     interval: Duration,
@@ -41,7 +41,8 @@ pub(crate) struct Section {
     lease: Duration,
 }
 
-/// Submitters follow these workers, and `althing job drain` must reach no others.
+/// The workers of jobs have a group of their own: submitters read it, and `althing job drain` must
+/// reach no other worker.
 pub(crate) const JOBS: Section = Section {
     group: "althing/job-workers",
     requests: "althing/job-drains/",
@@ -139,6 +140,7 @@ pub async fn list(client: &Client) -> Result<Vec<Entry>, Error> {
             });
         }
     }
+
     entries.sort_by_key(|entry| (entry.machine.clone(), entry.pid));
     Ok(entries)
 }
@@ -182,7 +184,7 @@ impl Source {
     /// Returns the groups that it takes messages from.
     pub fn groups(&self) -> impl Iterator<Item = GroupName> {
         let names = self.name.split(',').filter(|_| self.kind == "queue");
-        names.filter_map(|it| it.parse().ok())
+        names.filter_map(|name| name.parse().ok())
     }
 }
 
@@ -206,7 +208,7 @@ pub(super) struct Activity {
     pub(super) outcomes: Outcomes,
 }
 
-/// A worker's place in one section of one engine. Its sources take turns at keeping it.
+/// A worker's membership in one section of one engine. One of its sources at a time keeps that up.
 #[derive(Debug)]
 struct Publisher {
     client: Client,
@@ -235,6 +237,7 @@ impl Listing {
             running: AtomicUsize::new(0),
             outcomes: Outcomes::default(),
         });
+
         let mut activities = self.activities.lock();
         activities.retain(|known| known.strong_count() > 0);
         activities.push(Arc::downgrade(&activity));
@@ -248,6 +251,7 @@ impl Listing {
             .iter()
             .filter_map(Weak::upgrade)
             .find(|known| known.client.is_same(client) && known.section.group == section.group);
+
         known.unwrap_or_else(|| {
             let new = Arc::new(Publisher { client: client.clone(), section, guard: None.into() });
             publishers.push(Arc::downgrade(&new));
@@ -266,7 +270,7 @@ impl Activity {
 pub(crate) struct Membership {
     worker: Worker,
     publisher: Arc<Publisher>,
-    /// Replaces the short description of its jobs.
+    /// Returns the details of its jobs. Without it, they are listed like other sources.
     jobs: Option<Box<dyn Fn() -> Value + Send + Sync>>,
 }
 
@@ -302,10 +306,12 @@ impl Membership {
         if !self.worker.is_listed {
             return pending().await;
         }
+
         let section = self.publisher.section;
         let mut guard = self.publisher.guard.lock().await;
         let mut published = Vec::new();
         sleep(section.first_pause).await;
+
         loop {
             match self.publish(&mut guard, &mut published).await {
                 Err(error) if error.kind() == ErrorKind::Unsupported => return pending().await,
@@ -321,6 +327,7 @@ impl Membership {
     async fn leave(self) {
         let Some(mut publisher) = Arc::into_inner(self.publisher) else { return };
         let Some(guard) = publisher.guard.get_mut().take() else { return };
+
         let leave = async {
             publisher.take_request(&guard, &self.worker).await?;
             guard.release().await
@@ -334,17 +341,20 @@ impl Membership {
         published: &mut Vec<u8>,
     ) -> Result<(), Error> {
         let Publisher { client, section, .. } = &*self.publisher;
+
         // A request can have come for a membership that has expired since.
         if let Some(guard) = guard {
             self.publisher.take_request(guard, &self.worker).await?;
         }
         guard.take_if(|guard| guard.check().is_err());
+
         let Some(guard) = guard else {
             *published = self.payload();
             let group = client.group(section.group);
             *guard = Some(group.join(&published).lease(section.lease).await?);
             return Ok(());
         };
+
         let payload = self.payload();
         if payload != *published {
             guard.set_payload(&payload).await?;
@@ -356,16 +366,18 @@ impl Membership {
     fn payload(&self) -> Vec<u8> {
         let Worker { slots, machine, .. } = &self.worker;
         let group = self.publisher.section.group;
+
         let activities = slots.listing.activities.lock().clone();
         let sources = activities
             .iter()
             .filter_map(Weak::upgrade)
             .filter(|activity| activity.section().group == group)
-            .map(|it| Source {
-                running: it.running.load(Ordering::Relaxed),
-                recent: it.outcomes.recent(),
-                ..it.source.clone()
+            .map(|activity| Source {
+                running: activity.running.load(Ordering::Relaxed),
+                recent: activity.outcomes.recent(),
+                ..activity.source.clone()
             });
+
         let mut entry = json!(Entry {
             machine: machine.to_string(),
             pid: std::process::id(),
@@ -374,6 +386,7 @@ impl Membership {
             sources: sources.collect(),
             ..Entry::default()
         });
+
         if group == JOBS.group {
             entry["jobs"] =
                 self.jobs.as_ref().map_or_else(|| entry["sources"].clone(), |jobs| jobs());

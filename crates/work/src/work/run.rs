@@ -84,6 +84,7 @@ impl Run {
         let mut running = Running::new(self, interrupt);
         let work = pin!(AssertUnwindSafe(work.instrument(span)).catch_unwind());
         let finish = self.watch(limits, interrupt, work).await;
+
         running.has_finished = true;
         self.metrics.count(&finish);
         finish
@@ -109,6 +110,7 @@ impl Run {
         let mut offers = Box::pin(offers);
         let mut running = FuturesUnordered::new();
         let mut result = Ok(());
+
         while result.is_ok() {
             tokio::select! {
                 biased;
@@ -121,6 +123,7 @@ impl Run {
                 },
             }
         }
+
         drop(offers);
         let mut grace = pin!(self.interrupt_after_grace(stop));
         loop {
@@ -159,6 +162,7 @@ impl Run {
         let mut lost = pin!(lost.fuse());
         let cleanup = self.worker.cleanup;
         let overdue = clock::wait_until(deadline.unwrap_or_default());
+
         let (ending, cleanup) = tokio::select! {
             biased;
             result = &mut work => return result.map_or_else(panicked, Finish::Returned),
@@ -166,16 +170,19 @@ impl Run {
             rest = &mut lost => (Ending::Lost, cleanup.min(rest)),
             () = self.interrupted() => (Ending::Stop, cleanup),
         };
+
         interrupt.raise(ending);
         if self.worker.cleanup.is_zero() {
             return Finish::Interrupted(ending, None);
         }
+
         let result = tokio::select! {
             biased;
             result = work => result.ok(),
             () = sleep(cleanup) => None,
             () = async { sleep(lost.await).await } => None,
         };
+
         match (ending, result) {
             (Ending::Stop, Some(Ok(output))) => Finish::Returned(Ok(output)),
             (_, result) => Finish::Interrupted(ending, result.and_then(Result::err)),
@@ -183,7 +190,8 @@ impl Run {
     }
 }
 
-/// Counts one attempt as running. If its worker is dropped, it tells the work on other threads.
+/// Counts one attempt as running. If the attempt is cancelled, it raises the interrupt, which tells
+/// work on other threads to end.
 struct Running<'a> {
     run: &'a Run,
     interrupt: &'a Interrupt,
