@@ -43,8 +43,8 @@ pub use althing_engines::etcd::cluster;
 
 pub use althing::Althing;
 pub use althing_client::{
-    Acquire, Arrive, Barrier, Client, Election, Group, Guard, Lock, Loss, Observer, RwLock,
-    Semaphore, Watch, kv,
+    Acquire, Arrive, AsClient, Barrier, Client, Election, Group, Guard, Lock, Loss, Observer,
+    RwLock, Semaphore, Watch, kv,
 };
 #[expect(deprecated, reason = "the former name stays available")]
 pub use engine::Place;

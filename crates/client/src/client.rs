@@ -1,5 +1,6 @@
 //! The connection on which all subjects of the library work.
 
+use std::ops::Deref;
 use std::sync::Arc;
 
 use althing_engine_api::engine::{Engine, Guarantees, Kind, Member, Resource};
@@ -11,8 +12,7 @@ use crate::kv::Kv;
 use crate::locks::{Barrier, Context, Election, Group, Lock, RwLock, Semaphore};
 use crate::weaknesses::check_weaknesses;
 
-/// The connection within an `Althing`, which dereferences to it. Where a function takes a
-/// `&Client`, pass `&althing`.
+/// The connection within an `Althing`, which dereferences to it.
 #[derive(Clone, Debug)]
 pub struct Client {
     pub(crate) locks: Arc<Context>,
@@ -127,5 +127,24 @@ impl Client {
         if was_last {
             stopped.await;
         }
+    }
+}
+
+/// An `Althing`, or a pointer to one, such as an `Arc`.
+// A parameter of the type `&Client` would refuse `&Althing::connect(url).await?`.
+pub trait AsClient {
+    /// Returns its connection.
+    fn as_client(&self) -> &Client;
+}
+
+impl AsClient for Client {
+    fn as_client(&self) -> &Client {
+        self
+    }
+}
+
+impl<Pointer: Deref<Target: AsClient>> AsClient for Pointer {
+    fn as_client(&self) -> &Client {
+        (**self).as_client()
     }
 }

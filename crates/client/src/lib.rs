@@ -24,7 +24,7 @@ mod shutdown;
 pub mod term;
 mod weaknesses;
 
-pub use client::Client;
+pub use client::{AsClient, Client};
 pub use kv::{Kv, KvWatch};
 pub use locks::{
     Acquire, Arrive, Barrier, Election, Group, Guard, Lock, Loss, Observer, RwLock, Semaphore,

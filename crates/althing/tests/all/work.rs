@@ -235,3 +235,16 @@ async fn an_unknown_task_with_many_attempts_holds_up_no_other() -> Result<(), Er
     assert_eq!(queue.counts().await?.done, 1);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_function_takes_a_connection_in_each_form_that_releases_took() -> Result<(), Error> {
+    use althing::work::roster::list;
+
+    let shared = Arc::new(Althing::in_memory());
+    assert!(list(&shared).await?.is_empty());
+    assert!(list(&Althing::connect("mem:forms").await?).await?.is_empty());
+    for listing in [&*shared].map(list) {
+        assert!(listing.await?.is_empty());
+    }
+    Ok(())
+}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use althing_client::Client;
+use althing_client::{AsClient, Client};
 use althing_engine_api::engine::Kind;
 use althing_engine_api::{Error, ErrorKind, clock};
 use althing_macros::compile_once;
@@ -64,13 +64,14 @@ pub(super) struct Shared {
 
 impl Coordinator {
     /// Creates a coordinator that stores its state in this engine.
-    pub fn new(client: &Client) -> Self {
-        Self::with_sent(client, SentStarts::default())
+    pub fn new(althing: &impl AsClient) -> Self {
+        Self::with_sent(althing, SentStarts::default())
     }
 
     /// For a client that sends starts before it connects.
     #[doc(hidden)]
-    pub fn with_sent(client: &Client, sent: SentStarts) -> Self {
+    pub fn with_sent(althing: &impl AsClient, sent: SentStarts) -> Self {
+        let client = althing.as_client();
         Self(Arc::new(Shared {
             sent,
             client: client.clone(),

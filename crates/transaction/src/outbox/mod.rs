@@ -11,7 +11,7 @@ mod relay;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use althing_client::Client;
+use althing_client::{AsClient, Client};
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 pub use althing_engines::outbox::{Backlog, Dialect};
 use althing_engines::outbox::{Table, encode_headers};
@@ -181,8 +181,12 @@ impl Outbox {
     /// # Errors
     /// See [`Self::backlogs`] and `Althing::connect`. It also fails if the destination has no
     /// queues.
+    pub async fn relay(&self, destination: &impl AsClient) -> Result<Relay, Error> {
+        self.relay_to(destination.as_client()).await
+    }
+
     #[compile_once]
-    pub async fn relay(&self, destination: &Client) -> Result<Relay, Error> {
+    async fn relay_to(&self, destination: &Client) -> Result<Relay, Error> {
         let name = self.table.identify().await?;
         let guarantees = Queue::new(destination, "outbox").guarantees().await?.clone();
         let source = connect(self.url.clone()).await?;

@@ -2,10 +2,9 @@
 
 use std::convert::Infallible;
 
-use althing_client::Client;
+use althing_client::AsClient;
 use althing_engine_api::Error;
 use althing_engine_api::engine::Token;
-use althing_macros::compile_once;
 use serde::{Deserialize, Serialize};
 
 use super::Status;
@@ -78,9 +77,8 @@ impl JobEntry {
 ///
 /// # Errors
 /// The engine has no groups, or fails the request.
-#[compile_once]
-pub async fn list(client: &Client) -> Result<Vec<(Token, Entry)>, Error> {
-    let members = client.group(GROUP).members().await?.into_iter();
+pub async fn list(althing: &impl AsClient) -> Result<Vec<(Token, Entry)>, Error> {
+    let members = althing.as_client().group(GROUP).members().await?.into_iter();
     let mut entries: Vec<(_, Entry)> = members
         .filter_map(|member| Some((member.token, serde_json::from_slice(&member.payload).ok()?)))
         .collect();
@@ -92,10 +90,10 @@ pub async fn list(client: &Client) -> Result<Vec<(Token, Entry)>, Error> {
 /// Lists `worker` also while it waits for a job, and with the details that `jobs` returns. Poll it
 /// before the worker starts.
 pub async fn publish(
-    client: &Client,
+    althing: &impl AsClient,
     worker: &Worker,
     jobs: impl Fn() -> Vec<JobEntry> + Send + Sync + 'static,
 ) -> Infallible {
     let jobs = Box::new(move || serde_json::json!(jobs()));
-    Membership::for_jobs(worker, client, Some(jobs)).keep().await
+    Membership::for_jobs(worker, althing.as_client(), Some(jobs)).keep().await
 }

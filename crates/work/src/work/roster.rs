@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use althing_client::kv::Write;
-use althing_client::{Client, Guard, logging};
+use althing_client::{AsClient, Client, Guard, logging};
 use althing_engine_api::engine::Token;
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind};
@@ -125,11 +125,10 @@ pub struct Recent {
 ///
 /// # Errors
 /// The engine has no groups, or fails the request.
-#[compile_once]
-pub async fn list(client: &Client) -> Result<Vec<Entry>, Error> {
+pub async fn list(althing: &impl AsClient) -> Result<Vec<Entry>, Error> {
     let mut entries = Vec::new();
     for section in [&JOBS, &OTHERS] {
-        for member in client.group(section.group).members().await? {
+        for member in althing.as_client().group(section.group).members().await? {
             let payload: Value = serde_json::from_slice(&member.payload).unwrap_or_default();
             let Ok(entry) = Entry::deserialize(&payload) else { continue };
             entries.push(Entry {
@@ -149,9 +148,13 @@ pub async fn list(client: &Client) -> Result<Vec<Entry>, Error> {
 ///
 /// # Errors
 /// The engine fails the request.
-#[compile_once]
-pub async fn drain(client: &Client, worker: &Entry) -> Result<(), Error> {
-    client.kv().write(Write::put(&worker.request_key, "").ttl(REQUEST_TTL)).await.map(drop)
+pub async fn drain(althing: &impl AsClient, worker: &Entry) -> Result<(), Error> {
+    althing
+        .as_client()
+        .kv()
+        .write(Write::put(&worker.request_key, "").ttl(REQUEST_TTL))
+        .await
+        .map(drop)
 }
 
 /// Returns whether a worker has yet to see its request to [drain]. A worker that is cut off leaves
@@ -159,9 +162,8 @@ pub async fn drain(client: &Client, worker: &Entry) -> Result<(), Error> {
 ///
 /// # Errors
 /// The engine fails the request.
-#[compile_once]
-pub async fn is_drain_pending(client: &Client, worker: &Entry) -> Result<bool, Error> {
-    Ok(worker.confirms && client.kv().get(&worker.request_key).await?.is_some())
+pub async fn is_drain_pending(althing: &impl AsClient, worker: &Entry) -> Result<bool, Error> {
+    Ok(worker.confirms && althing.as_client().kv().get(&worker.request_key).await?.is_some())
 }
 
 impl Entry {
