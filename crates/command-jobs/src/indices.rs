@@ -5,10 +5,11 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-/// Every look at a job reads its record, which must therefore stay small.
+/// Each read of a job's state fetches its record, which must therefore stay small.
 const RANGES_MAX: usize = 10_000;
 
-/// It is stored as the length of each range, after that of the gap before it.
+/// Indices of tasks, as sorted ranges. Each range is stored as the length of the gap before it, and
+/// its own length.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<[u64; 2]>", into = "Vec<[u64; 2]>")]
 pub struct Indices(Vec<Range<u64>>);

@@ -14,7 +14,7 @@ const ANSWER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The state of each machine of a pool, for its workers and for the user.
 #[derive(Default)]
 pub struct Seats {
-    /// That of each source of machines, by name.
+    /// The state of each ssh host, node or batch of Slurm jobs, by name.
     states: Mutex<BTreeMap<String, State>>,
     /// The number of links to each machine that has had one.
     links: Mutex<BTreeMap<String, usize>>,
@@ -54,6 +54,7 @@ impl Seats {
         let mut awaited = Vec::new();
         let mut reasons = Vec::new();
         let mut kind = ErrorKind::Unreachable;
+
         for (name, state) in &*self.states.lock() {
             match state {
                 State::Unreachable { tries: TRIES_MAX.., reason } if !has_worked => {
@@ -67,7 +68,8 @@ impl Seats {
                 _ => awaited.push(name.clone()),
             }
         }
-        // Each has had its warning.
+
+        // The user has already seen a warning for each machine, so three examples are enough.
         reasons.truncate(3);
         if awaited.is_empty() && !reasons.is_empty() {
             Err((kind, reasons.join("; ")))
@@ -83,7 +85,7 @@ impl Seats {
         names.extend(
             states
                 .iter()
-                .filter(|(_, it)| matches!(it, State::Starting))
+                .filter(|(_, state)| matches!(state, State::Starting))
                 .map(|(name, _)| name.clone()),
         );
         names

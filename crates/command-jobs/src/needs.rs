@@ -26,17 +26,20 @@ const INTERPRETERS: &str = "Rscript bash dash julia lua node perl php python rub
 
 /// Returns the paths of the programs and scripts that the command names.
 pub fn scripts(description: &Description) -> Vec<Text> {
-    let words = description.command.iter().flat_map(|it| it.0.split(u8::is_ascii_whitespace));
+    let words = description.command.iter().flat_map(|word| word.0.split(u8::is_ascii_whitespace));
     let mut follows_interpreter = false;
     let path_of = |word: &[u8]| {
         let program = String::from_utf8_lossy(word);
-        let program = program.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.');
-        let is_interpreter = INTERPRETERS.split(' ').any(|it| Path::new(program).ends_with(it));
-        match std::mem::replace(&mut follows_interpreter, is_interpreter) {
-            true => Some(Text(word.into())),
-            false => find_own_program(word).map(Text::of_path),
+        let program =
+            program.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
+        let is_interpreter = INTERPRETERS.split(' ').any(|name| Path::new(program).ends_with(name));
+        if std::mem::replace(&mut follows_interpreter, is_interpreter) {
+            Some(Text(word.into()))
+        } else {
+            find_own_program(word).map(Text::of_path)
         }
     };
+
     words.filter(|word| !word.is_empty() && !word.starts_with(b"-")).filter_map(path_of).collect()
 }
 
@@ -57,14 +60,17 @@ pub fn named_files(description: &Description) -> Vec<Text> {
 /// Returns the file that runs for `name` in `folder`. `path` replaces this process's `PATH`.
 pub fn find_program(name: &[u8], folder: &Path, path: Option<&Text>) -> Option<PathBuf> {
     let is_executable = |file: &PathBuf| {
-        file.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
+        file.metadata()
+            .is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
     };
+
     if name.contains(&b'/') {
         return Some(folder.join(OsStr::from_bytes(name))).filter(is_executable);
     }
-    let path = path.map(|it| OsStr::from_bytes(&it.0).to_owned());
+
+    let path = path.map(|path| OsStr::from_bytes(&path.0).to_owned());
     let path = path.or_else(|| std::env::var_os("PATH")).unwrap_or_else(|| "/bin:/usr/bin".into());
-    let file = |it: PathBuf| folder.join(it).join(OsStr::from_bytes(name));
+    let file = |entry: PathBuf| folder.join(entry).join(OsStr::from_bytes(name));
     std::env::split_paths(&path).map(file).find(is_executable)
 }
 
@@ -79,12 +85,12 @@ pub fn is_command(name: &[u8]) -> bool {
 }
 
 pub fn is_builtin(name: &[u8]) -> bool {
-    BUILTINS.split_ascii_whitespace().any(|it| it.as_bytes() == name)
+    BUILTINS.split_ascii_whitespace().any(|builtin| builtin.as_bytes() == name)
 }
 
 /// Returns the variable in which bash has exported the function `name`.
 pub fn exported_function(name: &[u8]) -> Option<(String, Text)> {
-    let name = str::from_utf8(name).ok().filter(|it| !it.contains(['=', '\0']))?;
+    let name = str::from_utf8(name).ok().filter(|name| !name.contains(['=', '\0']))?;
     let variable = format!("BASH_FUNC_{name}%%");
     let value = std::env::var_os(&variable)?;
     Some((variable, Text(value.into_encoded_bytes())))
@@ -106,24 +112,32 @@ pub fn add_functions(description: &mut Description) {
 pub fn programs(description: &Description) -> Vec<String> {
     let command = description.command.iter().map(|word| word.0.clone());
     let texts: Vec<_> = command.chain(code(description)).collect();
+
     let is_other = |name: &[u8]| is_builtin(name) || exported_function(name).is_some();
     let first = texts[0].split(u8::is_ascii_whitespace).next().filter(|first| {
         description.template().is_one_script() && words(first).next() == Some(first)
     });
-    let found = texts.iter().flat_map(|it| words(it)).filter(|it| find_own_program(it).is_some());
-    let names: BTreeSet<_> = first.into_iter().chain(found).filter(|it| !is_other(it)).collect();
-    names.into_iter().take(NAMES_MAX).map(|it| String::from_utf8_lossy(it).into_owned()).collect()
+
+    let found =
+        texts.iter().flat_map(|text| words(text)).filter(|word| find_own_program(word).is_some());
+    let names: BTreeSet<_> =
+        first.into_iter().chain(found).filter(|name| !is_other(name)).collect();
+    names
+        .into_iter()
+        .take(NAMES_MAX)
+        .map(|name| String::from_utf8_lossy(name).into_owned())
+        .collect()
 }
 
 /// Returns a variable that a script reads, and that only GNU parallel sets.
 pub fn variable_of_parallel(description: &Description) -> Option<&'static str> {
     let texts = code(description);
     let is_named = |name: &&str| {
-        texts.iter().any(|it| words(it).any(|word| word.starts_with(name.as_bytes())))
+        texts.iter().any(|text| words(text).any(|word| word.starts_with(name.as_bytes())))
     };
     ["PARALLEL_PID", "PARALLEL_TMP", "PARALLEL_SSHHOST", "PARALLEL_SSHLOGIN"]
         .into_iter()
-        .filter(|it| std::env::var_os(it).is_none())
+        .filter(|name| std::env::var_os(name).is_none())
         .find(is_named)
 }
 
@@ -137,36 +151,48 @@ pub fn variables(description: &Description) -> Vec<String> {
             let before = &text[..at];
             let after = &text[at + name.len()..];
             at += name.len() + 1;
+
             let is_braced = before.ends_with(b"${");
             let operator = after.strip_prefix(b":").unwrap_or(after).first();
             let is_computed = before
-                .rsplit(|it| b")\n;".contains(it))
+                .rsplit(|byte| b")\n;".contains(byte))
                 .next()
-                .is_some_and(|it| it.windows(2).any(|it| it == b"(("))
+                .is_some_and(|statement| statement.windows(2).any(|pair| pair == b"(("))
                 && !after.starts_with(b"=");
             let is_read = (is_braced || is_computed || before.ends_with(b"$"))
                 && !(is_braced && matches!(operator, Some(b'-' | b'=' | b'+')));
+
             // The first use decides. An assignment takes effect after its word, as in `A=$A:b`.
             let mut decide = |name: &[u8], is_read| {
                 is_needed.entry(String::from_utf8_lossy(name).into_owned()).or_insert(is_read);
             };
-            if before.last().is_some_and(|it| b" \t\n;".contains(it)) {
+            if before.last().is_some_and(|byte| b" \t\n;".contains(byte)) {
                 assigned.take().into_iter().for_each(|name| decide(name, false));
             }
-            if is_read || [&b"for "[..], b"read ", b"-r "].iter().any(|it| before.ends_with(it)) {
+
+            if is_read
+                || [&b"for "[..], b"read ", b"-r "].iter().any(|keyword| before.ends_with(keyword))
+            {
                 decide(name, is_read);
             } else if after.starts_with(b"=") {
                 assigned.get_or_insert(name);
             }
         }
     }
+
     let is_own = |name: &String| {
-        let is_provided = PROVIDED.split_ascii_whitespace().any(|it| it == name);
+        let is_provided = PROVIDED.split_ascii_whitespace().any(|provided| provided == name);
         !is_provided
             && !description.environment.contains_key(name)
             && std::env::var_os(name).is_some_and(|value| !value.is_empty())
     };
-    is_needed.into_iter().filter(|it| it.1).map(|it| it.0).filter(is_own).take(NAMES_MAX).collect()
+    is_needed
+        .into_iter()
+        .filter(|variable| variable.1)
+        .map(|variable| variable.0)
+        .filter(is_own)
+        .take(NAMES_MAX)
+        .collect()
 }
 
 /// Returns the scripts of the command, and the bodies of its functions.
@@ -174,7 +200,11 @@ fn code(description: &Description) -> Vec<Vec<u8>> {
     let functions =
         description.environment.iter().filter(|(name, _)| name.starts_with("BASH_FUNC_"));
     let template = description.template();
-    template.scripts().map(<[u8]>::to_vec).chain(functions.map(|(_, it)| it.0.clone())).collect()
+    template
+        .scripts()
+        .map(<[u8]>::to_vec)
+        .chain(functions.map(|(_, body)| body.0.clone()))
+        .collect()
 }
 
 fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {

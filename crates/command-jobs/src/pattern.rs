@@ -29,7 +29,7 @@ impl Pattern {
 
     /// Returns `path` or the folder above it that matches.
     pub(crate) fn find_in<'a>(&self, path: &'a Path) -> Option<&'a Path> {
-        path.ancestors().find(|it| self.matches(it))
+        path.ancestors().find(|candidate| self.matches(candidate))
     }
 
     pub(crate) fn matches(&self, path: &Path) -> bool {
@@ -50,6 +50,7 @@ impl fmt::Display for Pattern {
 fn matches_name(pattern: &[u8], name: &[u8]) -> bool {
     let parts = Vec::from_iter(pattern.split(|byte| *byte == WILDCARD));
     let [first, middle @ .., last] = &parts[..] else { return pattern == name };
+
     let leaves_folder = matches!(name, b"/" | b"." | b"..");
     let inner = name.strip_prefix(*first).and_then(|rest| rest.strip_suffix(*last));
 

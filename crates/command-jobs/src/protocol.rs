@@ -50,7 +50,8 @@ pub(crate) struct Order {
     pub(crate) transfers: Vec<Text>,
     pub(crate) returns: Vec<Text>,
     pub(crate) patterns: Vec<Pattern>,
-    /// Whether it has found a disk full, which the tasks beside it may have caused.
+    /// Whether no other task may run beside it. It has found the disk full, which other tasks may
+    /// have caused.
     pub(crate) runs_alone: bool,
 }
 
@@ -65,20 +66,20 @@ impl Order {
     }
 }
 
-pub(crate) type Verdict = Result<Ran, Setback>;
+pub(crate) type AttemptResult = Result<Completion, AttemptError>;
 
 /// A command that has ended. Its streams are in a recording.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Ran {
+pub(crate) struct Completion {
     pub(crate) output: Output,
     pub(crate) failure: Option<String>,
     /// Whether the recording has all of standard output.
     pub(crate) is_whole: bool,
 }
 
-/// Why there is no [`Ran`].
+/// Why an attempt has not run its command to the end.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Setback {
+pub(crate) enum AttemptError {
     /// The task would fail on any machine.
     OfTask(String),
     /// The host's disk has no room for the task's files.
@@ -96,7 +97,7 @@ pub(crate) enum Setback {
 }
 
 /// An error of a stream.
-impl From<std::io::Error> for Setback {
+impl From<std::io::Error> for AttemptError {
     fn from(_: std::io::Error) -> Self {
         Self::Lost
     }
@@ -121,7 +122,7 @@ pub(crate) enum Notice {
     Unfit(String),
     /// The host takes no further task.
     Leaving,
-    /// It cannot even end the tasks that it has.
+    /// The host's disk hangs, so it cannot even end the tasks that it has.
     Stuck(String),
 }
 
@@ -148,8 +149,9 @@ pub(crate) enum Event {
     Admitted,
     /// The payload continues the stream with this number.
     Output(usize),
-    /// It has the matches of the patterns.
+    /// The returned files follow. It has the paths that the patterns have matched.
     Files(Vec<Text>),
+    /// The other files that the task has made follow.
     Rest,
-    Ended(Box<Verdict>),
+    Ended(Box<AttemptResult>),
 }

@@ -12,7 +12,8 @@ use crate::protocol::Limits;
 use crate::spool::Spool;
 use crate::stored::{CommandJob, Stream, Text};
 
-/// The parts of 1,024 of a result that each stream may take. As base64, both still fit.
+/// How many 1,024ths of a result standard output and standard error may take inline. Both still fit
+/// as base64.
 const INLINE_SHARES: [u64; 2] = [700, 32];
 /// The room that a cut standard error leaves for the mark and for its end.
 const CUT_RESERVE: u64 = 64 << 10;
@@ -117,7 +118,7 @@ impl Recording {
         other_bytes: usize,
         diverts: impl Fn(usize, &Spool) -> bool,
     ) -> io::Result<[Stream; 2]> {
-        // The start of an output must not pass for all of it.
+        // An incomplete standard output is dropped, so that nobody takes its start for all of it.
         let stdout = if is_whole { self.stdout } else { Spool::default() };
         let room = self.limits.json_bytes.saturating_sub(other_bytes) as u64;
 

@@ -23,13 +23,16 @@ impl Scratch {
     pub(crate) fn new(parent: &Path) -> io::Result<Self> {
         fs::create_dir_all(parent)?;
         let prefix = format!("althing-scratch{}.", lock_scope(parent)?);
+
         for entry in parent.read_dir().into_iter().flatten().flatten() {
             if entry.file_name().to_string_lossy().starts_with(&prefix) && is_abandoned(&entry) {
                 remove(&entry.path());
             }
         }
+
         let path = private_folder(parent, &prefix)?;
-        // Nobody may see the file before it is locked.
+        // The lock file gets its name only once it is locked, or another process could take the
+        // folder for abandoned.
         let lock = tempfile::NamedTempFile::new_in(&path)?;
         // Where locks fail, others cannot take this one either.
         let _ = lock.as_file().try_lock();

@@ -43,7 +43,7 @@ pub struct Description {
     /// The paths of `--send`. The tasks then run in a copy of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sent: Vec<Sent>,
-    /// Each task then runs in a folder of its own.
+    /// The files that travel with each task. With them, each task runs in a folder of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<Files>,
     /// Whether each input names a block, which the command gets on its standard input.
@@ -58,7 +58,7 @@ pub struct Description {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Files {
-    /// They have replacement strings.
+    /// These paths can have replacement strings, such as `{}`.
     pub transfers: Vec<Text>,
     pub returns: Vec<Text>,
     /// They are the same for all tasks, and travel once to each machine.
@@ -111,7 +111,7 @@ pub struct Parameters {
     pub printed: Option<Printed>,
 }
 
-/// The output that its file had when the latest run began.
+/// The part of a job's output that the output file already had when the latest run began.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Printed {
     /// Where it begins in the file.
@@ -179,7 +179,7 @@ pub struct Output {
     /// Stands for the version of the files that its input names, after the command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inputs_stamp: Option<u32>,
-    /// Only the task of a block has it.
+    /// The CRC-32C of standard output. Only the task of a block has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stdout_checksum: Option<u32>,
 }
@@ -245,11 +245,12 @@ impl Description {
 
     /// Returns whether a task may do something else under another number.
     pub fn uses_numbers(&self) -> bool {
-        let paths = self.files.iter().flat_map(|it| it.transfers.iter().chain(&it.returns));
+        let paths =
+            self.files.iter().flat_map(|files| files.transfers.iter().chain(&files.returns));
         let mut texts = self.command.iter().chain(self.environment.values()).chain(paths);
         let marks = ["{#}", "PARALLEL_SEQ", "ALTHING_SEQ"];
         texts.any(|text| {
-            marks.iter().any(|it| memchr::memmem::find(&text.0, it.as_bytes()).is_some())
+            marks.iter().any(|mark| memchr::memmem::find(&text.0, mark.as_bytes()).is_some())
         })
     }
 
@@ -268,8 +269,10 @@ impl Description {
 impl Parameters {
     /// Returns where this machine keeps the folders and the output of running tasks.
     pub(crate) fn scratch_folder(&self) -> PathBuf {
-        let chosen =
-            self.temporary_folder.as_ref().and_then(|it| std::path::absolute(it.as_path()).ok());
+        let chosen = self
+            .temporary_folder
+            .as_ref()
+            .and_then(|folder| std::path::absolute(folder.as_path()).ok());
         chosen.unwrap_or_else(std::env::temp_dir)
     }
 
@@ -346,9 +349,10 @@ impl<'de> Deserialize<'de> for Text {
 fn serialize_compactly<S: Serializer>(text: &Text, serializer: S) -> Result<S::Ok, S::Error> {
     let escapes = text.0.iter().filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\'));
     let growth: usize = escapes.map(|byte| if b"\n\t\r\"\\".contains(byte) { 1 } else { 5 }).sum();
-    match growth > text.0.len() / 3 + 1024 {
-        true => json!({ "b64": STANDARD.encode(&text.0) }).serialize(serializer),
-        false => text.serialize(serializer),
+    if growth > text.0.len() / 3 + 1024 {
+        json!({ "b64": STANDARD.encode(&text.0) }).serialize(serializer)
+    } else {
+        text.serialize(serializer)
     }
 }
 

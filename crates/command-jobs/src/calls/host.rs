@@ -15,17 +15,17 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::processes::Processes;
-use super::protocol::{Parcel, Ran, Request, paths, remove, roots};
-use super::{Interpreter, LOOK_INTERVAL, host_name, meeting_name};
+use super::protocol::{Completion, Parcel, Request, paths, remove, roots};
+use super::{Interpreter, POLL_INTERVAL, host_name, meeting_name};
 use crate::Warn;
 use crate::link::tree::{self, Durability, Fault};
 use crate::link::{Link, Mode, Stream, TASKS_MAX, wire};
-use crate::protocol::{Notice, Ready, Setback};
+use crate::protocol::{AttemptError, Notice, Ready};
 use crate::scratch::Scratch;
 use crate::sent::Address;
 
 /// How long the submitter has to close the link, once this side has nothing more to say.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(3);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a worker stays away from a submitter whose calls it cannot run.
 const UNFIT_PAUSE: Duration = Duration::from_secs(30);
 
@@ -63,6 +63,7 @@ impl Host {
     ) -> Result<(), Error> {
         let job = althing.jobs::<(), ()>(name);
         let mut meeting = address.share(althing, &meeting_name(name)).meet(Side::Guest);
+
         let visits = async {
             let mut pause = Duration::ZERO;
             loop {
@@ -72,12 +73,14 @@ impl Host {
                     job.status().await?;
                     meeting.next().await
                 };
+
                 let connection = tokio::select! {
                     biased;
                     () = self.leaving() => return Ok(()),
                     connection = next => connection?,
                 };
-                pause = LOOK_INTERVAL;
+
+                pause = POLL_INTERVAL;
                 if let Some(reason) = self.serve(Link::new(connection, Mode::Server)).await {
                     warn(&format!("this worker cannot run the calls of `{name}`: {reason}"));
                     pause = UNFIT_PAUSE;
@@ -98,16 +101,18 @@ impl Host {
         else {
             return None;
         };
+
         link.set_silence(silence);
         let count = slots.unwrap_or(self.count).clamp(1, TASKS_MAX);
         let visit = match self.prepare(&version, count) {
             Ok(visit) => Arc::new(visit),
             Err(reason) => {
                 wire::send(&mut control, Notice::Unfit(reason.clone())).await.ok()?;
-                let _ = timeout(FAREWELL_TIMEOUT, link.ended()).await;
+                let _ = timeout(CLOSE_TIMEOUT, link.ended()).await;
                 return Some(reason);
             }
         };
+
         let mut answers = JoinSet::new();
         let accept = async {
             while let Ok(stream) = link.accept().await {
@@ -119,19 +124,26 @@ impl Host {
             () = accept => {}
             _ = self.announce(&mut control, count) => {}
         }
+
         answers.shutdown().await;
         visit.processes.close().await;
         visit.refusal.get().cloned()
     }
 
-    fn prepare(&self, version: &str, count: u32) -> Result<Visit, String> {
+    fn prepare(&self, version: &str, count: u32) -> Result<SubmitterSession, String> {
         let own = &self.interpreter.version;
         if version != own {
             return Err(format!("it has {own}, and the submitter {version}"));
         }
+
         let scratch = Scratch::new(&std::env::temp_dir()).map_err(no_room)?;
         let processes = Processes::new(&self.interpreter, &scratch.path, count);
-        Ok(Visit { processes, scratch, stop: self.stop.clone(), refusal: OnceLock::new() })
+        Ok(SubmitterSession {
+            processes,
+            scratch,
+            stop: self.stop.clone(),
+            refusal: OnceLock::new(),
+        })
     }
 
     /// Tells the submitter when calls may come, and when no longer.
@@ -139,66 +151,74 @@ impl Host {
         let name = format!("{}:{}", host_name(), std::process::id());
         let ready = Ready { name, cores: count, slots: None, tasks_max: count, warning: None };
         wire::send(control, Notice::Ready(ready)).await?;
+
         self.leaving().await;
         wire::send(control, Notice::Leaving).await?;
+
         self.stop.cancelled().await;
-        sleep(FAREWELL_TIMEOUT).await;
+        sleep(CLOSE_TIMEOUT).await;
         Ok(())
     }
 }
 
 /// The work for one submitter.
-struct Visit {
+struct SubmitterSession {
     processes: Processes,
     scratch: Scratch,
     stop: CancellationToken,
     refusal: OnceLock<String>,
 }
 
-impl Visit {
-    async fn answer(self: Arc<Self>, mut stream: Stream) -> Result<(), Setback> {
+impl SubmitterSession {
+    async fn answer(self: Arc<Self>, mut stream: Stream) -> Result<(), AttemptError> {
         match wire::receive(&mut stream).await? {
             Request::Store(name) => self.store(name, &mut stream).await?,
             Request::Run(call) => self.run(&call, &mut stream).await?,
             Request::Forget(names) => {
-                return paths(&self.scratch.path, &names).map(|it| remove(&it));
+                return paths(&self.scratch.path, &names).map(|paths| remove(&paths));
             }
             Request::Start { .. } => return Ok(()),
         }
+
         // The submitter closes the stream when it has the answer.
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await?;
         Ok(())
     }
 
-    async fn store(&self, name: String, stream: &mut Stream) -> Result<(), Setback> {
+    async fn store(&self, name: String, stream: &mut Stream) -> Result<(), AttemptError> {
         let target = paths(&self.scratch.path, &[name])?.remove(0);
         // The transfer of a cancelled call can still be ending.
         let partial = [target.with_extension(rand::random::<u64>().to_string())];
-        let publish = |()| fs::rename(&partial[0], target).map_err(|it| Fault::Unwritable(0, it));
+        let publish =
+            |()| fs::rename(&partial[0], target).map_err(|error| Fault::Unwritable(0, error));
+
         let received = tree::receive(stream, &partial, Durability::Temporary).await;
         let stored = received.and_then(publish).inspect_err(|_| remove(&partial)).map_err(
             |fault| match fault {
-                Fault::Link => Setback::Lost,
+                Fault::Link => AttemptError::Lost,
                 Fault::Unreadable(why) => {
-                    Setback::OfTask(format!("the submitter cannot read {why}"))
+                    AttemptError::OfTask(format!("the submitter cannot read {why}"))
                 }
-                Fault::Unwritable(_, error) => Setback::OfMachine(no_room(error)),
+                Fault::Unwritable(_, error) => AttemptError::OfMachine(no_room(error)),
             },
         );
+
         self.note_refusal(&stored);
         Ok(wire::send(stream, stored).await?)
     }
 
-    async fn run(&self, call: &Parcel, stream: &mut Stream) -> Result<(), Setback> {
+    async fn run(&self, call: &Parcel, stream: &mut Stream) -> Result<(), AttemptError> {
         let verdict = tokio::select! {
             biased;
-            () = self.stop.cancelled() => Err(Setback::Stopped),
+            () = self.stop.cancelled() => Err(AttemptError::Stopped),
             _ = stream.read_u8() => return Ok(()),
             verdict = self.processes.run(call) => verdict,
         };
+
         self.note_refusal(&verdict);
         wire::send(stream, &verdict).await?;
-        if let Ok(Ran::Ended(outcome)) = &verdict
+
+        if let Ok(Completion::Ended(outcome)) = &verdict
             && let files @ [_, ..] = &outcome.parcel.files[..]
         {
             // The submitter notices any fault.
@@ -208,8 +228,8 @@ impl Visit {
         Ok(())
     }
 
-    fn note_refusal<T>(&self, result: &Result<T, Setback>) {
-        if let Err(Setback::OfMachine(reason)) = result {
+    fn note_refusal<T>(&self, result: &Result<T, AttemptError>) {
+        if let Err(AttemptError::OfMachine(reason)) = result {
             self.refusal.get_or_init(|| reason.clone());
         }
     }

@@ -35,11 +35,11 @@ pub use self::table::{Answer, Table};
 use crate::Warn;
 use crate::pool::{Pool, Seats, Sources};
 use crate::scratch::Scratch;
-use crate::worker::Member;
+use crate::worker::MachineWorker;
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long calls wait for a machine before a warning says so.
-const WAIT_NOTICE: Duration = Duration::from_secs(10);
+const WAIT_BEFORE_WARNING: Duration = Duration::from_secs(10);
 
 /// The submitter's side of one run.
 pub struct Calls {
@@ -52,8 +52,9 @@ pub struct Calls {
 }
 
 pub struct Settings {
-    /// That of the job.
+    /// The name of the job.
     pub name: String,
+    /// Tells this submitter from others that continue the job.
     pub run: u64,
     pub lease: Duration,
     pub interpreter: Interpreter,
@@ -67,9 +68,10 @@ pub struct Settings {
 /// The program that runs calls.
 #[derive(Clone)]
 pub struct Interpreter {
-    /// It gets two more arguments: the folder of the files, and the number of its mark.
+    /// It gets two more arguments: the folder of the files, and the number by which the supervisor
+    /// finds its child processes.
     pub command: Vec<PathBuf>,
-    /// All machines must have the same.
+    /// The interpreter's version, which all machines must share.
     pub version: String,
 }
 
@@ -80,7 +82,7 @@ pub struct Ticket {
     /// Tells the submitters apart that continue one job.
     pub run: Option<u64>,
     pub number: u64,
-    /// Equal calls have the same, if a later run may use their results.
+    /// Identifies the function and its arguments, if a later run may reuse the result.
     pub key: Option<String>,
 }
 
@@ -108,21 +110,27 @@ impl Calls {
     ) -> Result<(), Error> {
         let _ending = self.stop.drop_guard_ref();
         let job: CallJob = althing.jobs(&self.settings.name);
-        let Some(status) = self.stop.run_until_cancelled(created(&job)).await.transpose()? else {
+        let Some(status) =
+            self.stop.run_until_cancelled(wait_until_created(&job)).await.transpose()?
+        else {
             return Ok(());
         };
+
         let Settings { lease, warn, .. } = self.settings;
         let pool = Pool::of(althing, self.clone(), &status, &self.seats, lease, warn);
+
         let here = async {
             if slots > 0 {
                 self.work_here(althing, &status, slots).await?;
             }
-            self.stop.run_until_cancelled(self.watch_seats()).await.map_or(Ok(()), Err)
+            self.stop.run_until_cancelled(self.watch_machines()).await.map_or(Ok(()), Err)
         };
+
         let follow = async {
             let _ending = self.stop.drop_guard_ref();
             self.stop.run_until_cancelled(self.follow(&job)).await.unwrap_or(Ok(()))
         };
+
         tokio::try_join!(here, follow, pool.work(sources, self.stop.cancelled())).map(drop)
     }
 
@@ -135,7 +143,8 @@ impl Calls {
         let Settings { interpreter, warn, .. } = &self.settings;
         let processes = Arc::new(Processes::new(interpreter, self.folder(), slots));
         let worker = Worker::new(slots).grace(Duration::ZERO);
-        let member = Member::new(althing, &host_name(), worker, &Arc::default(), *warn);
+        let member = MachineWorker::new(althing, &host_name(), worker, &Arc::default(), *warn);
+
         let _working = self.seats.occupy(&member.name);
         let site = Site::Here(processes.clone());
         let result = tokio::select! {
@@ -143,6 +152,7 @@ impl Calls {
             never = member.publish() => match never {},
             result = dispatch(self, &member, status.id, site) => result,
         };
+
         processes.close().await;
         result
     }
@@ -159,15 +169,16 @@ impl Calls {
     }
 
     /// Returns when no machine can come any more.
-    async fn watch_seats(&self) -> Error {
+    async fn watch_machines(&self) -> Error {
         let name = &self.settings.name;
         let mut waits_since = Some(Instant::now());
         loop {
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
             if self.table.is_empty() || !self.seats.working().is_empty() {
                 waits_since = Some(Instant::now());
                 continue;
             }
+
             let awaited = match self.seats.prospect() {
                 Ok(awaited) if awaited.is_empty() => "a worker".to_owned(),
                 Ok(awaited) => awaited,
@@ -178,15 +189,16 @@ impl Calls {
                     );
                 }
             };
-            if waits_since.take_if(|it| it.elapsed() > WAIT_NOTICE).is_some() {
+
+            if waits_since.take_if(|since| since.elapsed() > WAIT_BEFORE_WARNING).is_some() {
                 (self.settings.warn)(&format!("the calls of `{name}` wait for {awaited}"));
             }
         }
     }
 }
 
-async fn created(job: &CallJob) -> Result<Status, Error> {
-    let mut backoff = althing::backoff::Backoff::new(Duration::from_millis(2), LOOK_INTERVAL);
+async fn wait_until_created(job: &CallJob) -> Result<Status, Error> {
+    let mut backoff = althing::backoff::Backoff::new(Duration::from_millis(2), POLL_INTERVAL);
     loop {
         match job.status().await? {
             Some(status) => return Ok(status),

@@ -10,9 +10,9 @@ use super::dispatch::{Site, dispatch};
 use super::remote::Remote;
 use super::{Calls, meeting_name};
 use crate::link::Link;
-use crate::pool::{Agent, Briefed, Briefing, Work};
+use crate::pool::{Agent, Preparation, PreparedMachine, Work};
 use crate::protocol::Ready;
-use crate::worker::{Contact, Member};
+use crate::worker::{Contact, MachineWorker};
 
 struct HostOfCalls<'a> {
     calls: &'a Arc<Calls>,
@@ -28,12 +28,12 @@ impl Work for Arc<Calls> {
         meeting_name(&self.settings.name)
     }
 
-    fn brief(
+    fn prepare_machine(
         &self,
         link: Link,
         cores: Option<u32>,
         has_crashed: BoxFuture<'static, bool>,
-    ) -> LocalBoxFuture<'_, Briefing<'_>> {
+    ) -> LocalBoxFuture<'_, Preparation<'_>> {
         Box::pin(async move {
             let started = Remote::start(link, self, cores, has_crashed).await;
             Ok(started
@@ -42,14 +42,14 @@ impl Work for Arc<Calls> {
     }
 }
 
-impl Briefed for HostOfCalls<'_> {
+impl PreparedMachine for HostOfCalls<'_> {
     fn contact(&self) -> &Contact {
         &self.remote.contact
     }
 
     fn dispatch<'a>(
         &'a self,
-        member: &'a Arc<Member>,
+        member: &'a Arc<MachineWorker>,
         job: u32,
         _: &'a Ready,
         _: &'a CancellationToken,

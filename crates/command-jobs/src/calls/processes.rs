@@ -18,14 +18,14 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::TaskTracker;
 
 use super::Interpreter;
-use super::protocol::{Parcel, Ran, Verdict};
+use super::protocol::{AttemptResult, Completion, Parcel};
 use crate::link::wire;
-use crate::protocol::Setback;
+use crate::protocol::AttemptError;
 
 /// How long a process whose socket is closed has to exit by itself.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Without them, the numerical libraries of each process would start a thread for every core.
-/// OpenBLAS and MKL follow the first.
+/// The variables that limit the threads of numerical libraries, each of which would otherwise start
+/// one for every core in every process. OpenBLAS and MKL obey the first.
 const THREAD_VARIABLES: [&str; 3] =
     ["OMP_NUM_THREADS", "VECLIB_MAXIMUM_THREADS", "NUMBA_NUM_THREADS"];
 
@@ -34,7 +34,7 @@ pub(crate) struct Processes {
     slots: u32,
     free: Semaphore,
     idle: Mutex<Vec<Process>>,
-    endings: TaskTracker,
+    exiting: TaskTracker,
 }
 
 /// Dropping it ends the process, and all that it has started.
@@ -43,7 +43,7 @@ struct Process {
     child: Option<Child>,
     socket: BufReader<UnixStream>,
     tree: Tree,
-    endings: TaskTracker,
+    exiting: TaskTracker,
 }
 
 impl Processes {
@@ -53,18 +53,19 @@ impl Processes {
             slots,
             free: Semaphore::new(slots as usize),
             idle: Mutex::default(),
-            endings: TaskTracker::new(),
+            exiting: TaskTracker::new(),
         }
     }
 
-    /// Cancelling ends the process of the call.
-    pub(super) async fn run(&self, call: &Parcel) -> Verdict {
-        let _slot = self.free.acquire().await.map_err(|_| Setback::Stopped)?;
-        let mut process = self.take().map_err(|error| {
-            Setback::OfMachine(format!("cannot run {:?}: {error}", self.command[0]))
+    /// Runs `call` in an idle or a new process. Cancelling this ends that process.
+    pub(super) async fn run(&self, call: &Parcel) -> AttemptResult {
+        let _slot = self.free.acquire().await.map_err(|_| AttemptError::Stopped)?;
+        let mut process = self.idle_or_new().map_err(|error| {
+            AttemptError::OfMachine(format!("cannot run {:?}: {error}", self.command[0]))
         })?;
+
         let ran = process.run(call).await;
-        if matches!(ran, Ran::Ended(_)) {
+        if matches!(ran, Completion::Ended(_)) {
             self.idle.lock().push(process);
         }
         Ok(ran)
@@ -74,21 +75,25 @@ impl Processes {
     pub(super) async fn close(&self) {
         let _all = self.free.acquire_many(self.slots).await;
         self.free.close();
+
         let idle = std::mem::take(&mut *self.idle.lock());
-        join_all(idle.into_iter().map(Process::dismiss)).await;
-        self.endings.close();
-        self.endings.wait().await;
+        join_all(idle.into_iter().map(Process::shut_down)).await;
+
+        self.exiting.close();
+        self.exiting.wait().await;
     }
 
-    fn take(&self) -> io::Result<Process> {
+    fn idle_or_new(&self) -> io::Result<Process> {
         while let Some(mut process) = self.idle.lock().pop() {
             if matches!(process.parts().0.try_wait(), Ok(None)) {
                 return Ok(process);
             }
         }
+
         let (near, far) = std::os::unix::net::UnixStream::pair()?;
         near.set_nonblocking(true)?;
         let socket = BufReader::new(UnixStream::from_std(near)?);
+
         let mark = Mark::random();
         let threads = (Slots::cores() / self.slots).max(1).to_string();
         let unset = THREAD_VARIABLES.iter().filter(|name| std::env::var_os(name).is_none());
@@ -100,34 +105,37 @@ impl Processes {
             .stdin(OwnedFd::from(far))
             .process_group(0)
             .spawn()?;
+
         let id = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         let tree = Tree::new(id.map_or(Root::None, Root::Group), mark);
-        Ok(Process { child: Some(child), socket, tree, endings: self.endings.clone() })
+        Ok(Process { child: Some(child), socket, tree, exiting: self.exiting.clone() })
     }
 }
 
 impl Process {
-    async fn run(&mut self, call: &Parcel) -> Ran {
+    async fn run(&mut self, call: &Parcel) -> Completion {
         let (child, socket) = self.parts();
         let exchange = async {
             wire::send(socket, call).await?;
             wire::receive(socket).await
         };
+
         tokio::select! {
             biased;
             outcome = exchange => if let Ok(outcome) = outcome {
-                return Ran::Ended(outcome);
+                return Completion::Ended(outcome);
             },
             // A child of the call can keep the socket open.
             _ = child.wait() => {}
         }
-        Ran::Crashed(match timeout(EXIT_TIMEOUT, child.wait()).await {
+
+        Completion::Crashed(match timeout(EXIT_TIMEOUT, child.wait()).await {
             Ok(Ok(status)) => status.to_string(),
             _ => "it does not answer".to_owned(),
         })
     }
 
-    async fn dismiss(mut self) {
+    async fn shut_down(mut self) {
         let (child, socket) = self.parts();
         if socket.shutdown().await.is_ok() {
             let _ = timeout(EXIT_TIMEOUT, child.wait()).await;
@@ -143,7 +151,7 @@ impl Drop for Process {
     fn drop(&mut self) {
         let Some(mut child) = self.child.take() else { return };
         let ending = self.tree.end(sleep(GRACE));
-        self.endings.spawn(althing_spawn::boxed(async move {
+        self.exiting.spawn(althing_spawn::boxed(async move {
             tokio::join!(ending, timeout(GRACE + EXIT_TIMEOUT, child.wait()))
         }));
     }

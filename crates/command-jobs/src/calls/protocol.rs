@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::protocol::Setback;
+use crate::protocol::AttemptError;
 use crate::stored::Text;
 
 /// A call or a result.
@@ -22,7 +22,7 @@ use crate::stored::Text;
 pub struct Parcel {
     /// Only the interpreter reads it.
     pub text: String,
-    /// The names of its files. No name ever has other content.
+    /// The names of its files. A name always stands for the same content.
     pub files: Vec<String>,
 }
 
@@ -36,13 +36,13 @@ pub(super) struct Outcome {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Ran {
+pub(super) enum Completion {
     Ended(Outcome),
     /// Its process has died.
     Crashed(String),
 }
 
-pub(super) type Verdict = Result<Ran, Setback>;
+pub(super) type AttemptResult = Result<Completion, AttemptError>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Request {
@@ -53,11 +53,12 @@ pub(super) enum Request {
 }
 
 /// Refuses a name that leads out of `folder`.
-pub(super) fn paths(folder: &Path, names: &[String]) -> Result<Vec<PathBuf>, Setback> {
-    let is_plain = |name: &str| !name.is_empty() && name.bytes().all(|it| it.is_ascii_hexdigit());
+pub(super) fn paths(folder: &Path, names: &[String]) -> Result<Vec<PathBuf>, AttemptError> {
+    let is_plain =
+        |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_hexdigit());
     names
         .iter()
-        .map(|name| is_plain(name).then(|| folder.join(name)).ok_or(Setback::Lost))
+        .map(|name| is_plain(name).then(|| folder.join(name)).ok_or(AttemptError::Lost))
         .collect()
 }
 

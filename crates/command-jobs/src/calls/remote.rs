@@ -11,10 +11,10 @@ use scopeguard::ScopeGuard;
 use tokio::sync::OnceCell;
 
 use super::Calls;
-use super::protocol::{Parcel, Ran, Request, Verdict, paths, remove, roots};
+use super::protocol::{AttemptResult, Completion, Parcel, Request, paths, remove, roots};
 use crate::link::tree::{self, Durability, Fault};
 use crate::link::{Link, wire};
-use crate::protocol::{Ready, Setback};
+use crate::protocol::{AttemptError, Ready};
 use crate::worker::{Contact, beside};
 
 /// The interval at which a host learns which files it needs no longer.
@@ -33,13 +33,15 @@ impl Remote {
         calls: &Calls,
         slots: Option<u32>,
         has_crashed: impl Future<Output = bool> + Send + 'static,
-    ) -> Result<(Arc<Self>, Ready), Setback> {
+    ) -> Result<(Arc<Self>, Ready), AttemptError> {
         let version = calls.settings.interpreter.version.clone();
         let silence = calls.settings.lease;
+
         let mut control = link.open().await?;
         wire::send(&mut control, Request::Start { version, silence, slots }).await?;
         let ready = Contact::readiness(&mut control).await?;
         link.set_silence(silence);
+
         let contact = Contact::new(link, control, has_crashed);
         let folder = calls.folder().to_owned();
         Ok((Arc::new(Self { contact, folder, sent: Mutex::default() }), ready))
@@ -50,7 +52,8 @@ impl Remote {
         loop {
             tokio::time::sleep(FORGET_INTERVAL).await;
             let is_deleted = |name: &String, _: &mut _| !self.folder.join(name).exists();
-            let names = Vec::from_iter(self.sent.lock().extract_if(.., is_deleted).map(|it| it.0));
+            let names =
+                Vec::from_iter(self.sent.lock().extract_if(.., is_deleted).map(|entry| entry.0));
             if !names.is_empty()
                 && let Ok(mut stream) = self.contact.link.open().await
                 && wire::send(&mut stream, Request::Forget(names)).await.is_ok()
@@ -62,33 +65,35 @@ impl Remote {
     }
 
     /// Cancelling ends the call.
-    pub(super) async fn run(&self, call: Parcel) -> Verdict {
+    pub(super) async fn run(&self, call: Parcel) -> AttemptResult {
         match self.exchange(call).await {
-            Err(Setback::Lost) if self.contact.has_crashed().await => {
-                Ok(Ran::Crashed("its worker is gone".to_owned()))
+            Err(AttemptError::Lost) if self.contact.has_crashed().await => {
+                Ok(Completion::Crashed("its worker is gone".to_owned()))
             }
             verdict => verdict,
         }
     }
 
-    async fn exchange(&self, call: Parcel) -> Verdict {
+    async fn exchange(&self, call: Parcel) -> AttemptResult {
         for name in &call.files {
             let is_sent = self.sent.lock().entry(name.clone()).or_default().clone();
             is_sent.get_or_try_init(|| self.store(name)).await?;
         }
+
         let mut stream = self.contact.link.open().await?;
         wire::send(&mut stream, Request::Run(call)).await?;
-        let ran = wire::receive::<Verdict>(&mut stream).await??;
-        if let Ran::Ended(outcome) = &ran
+        let ran = wire::receive::<AttemptResult>(&mut stream).await??;
+
+        if let Completion::Ended(outcome) = &ran
             && !outcome.parcel.files.is_empty()
         {
             let paths = paths(&self.folder, &outcome.parcel.files)?;
             let paths = scopeguard::guard(paths, |paths| remove(&paths));
             let received = tree::receive(&mut stream, &paths, Durability::Temporary).await;
             received.map_err(|fault| match fault {
-                Fault::Link => Setback::Lost,
-                Fault::Unreadable(why) => Setback::OfMachine(format!("cannot read {why}")),
-                Fault::Unwritable(_, error) => Setback::OfSubmitter(format!(
+                Fault::Link => AttemptError::Lost,
+                Fault::Unreadable(why) => AttemptError::OfMachine(format!("cannot read {why}")),
+                Fault::Unwritable(_, error) => AttemptError::OfSubmitter(format!(
                     "cannot write its result to {:?}: {error} (set TMPDIR to a folder with room)",
                     self.folder
                 )),
@@ -98,7 +103,7 @@ impl Remote {
         Ok(ran)
     }
 
-    async fn store(&self, name: &str) -> Result<(), Setback> {
+    async fn store(&self, name: &str) -> Result<(), AttemptError> {
         let (mut from, mut to) = tokio::io::split(self.contact.link.open().await?);
         wire::send(&mut to, Request::Store(name.to_owned())).await?;
         let roots = roots(&[name.to_owned()]);

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::protocol::{Outcome, Parcel, Verdict};
+use super::protocol::{AttemptResult, Outcome, Parcel};
 
 /// The number of answers that wait for their reader.
 const ANSWERS_MAX: usize = 256;
@@ -17,7 +17,7 @@ const ANSWERS_MAX: usize = 256;
 pub type Answer = (u64, Option<String>, Option<String>);
 
 /// A run of a call. It outlasts the lease of its task, so an outage of the engine wastes no work.
-pub(super) type Execution = Shared<BoxFuture<'static, Verdict>>;
+pub(super) type Execution = Shared<BoxFuture<'static, AttemptResult>>;
 
 pub struct Table {
     entries: Mutex<BTreeMap<u64, Entry>>,
@@ -32,7 +32,7 @@ struct Entry {
     outcome: Option<Outcome>,
     /// Why the engine has given up on its task during the execution, as after several outages.
     failure: Option<String>,
-    /// The machines that cannot start it.
+    /// The machines that lack something that it needs.
     lacking: BTreeSet<String>,
 }
 
@@ -54,14 +54,14 @@ impl Table {
     pub fn withdraw(&self, mut numbers: Vec<u64>, ends_running: bool) -> Vec<u64> {
         let mut entries = self.entries.lock();
         numbers.retain(|number| {
-            entries.get(number).is_some_and(|it| ends_running || it.start.is_none())
+            entries.get(number).is_some_and(|entry| ends_running || entry.start.is_none())
                 && entries.remove(number).is_some()
         });
         numbers
     }
 
     pub fn is_waiting(&self, number: u64) -> bool {
-        self.entries.lock().get(&number).is_some_and(|it| it.start.is_none())
+        self.entries.lock().get(&number).is_some_and(|entry| entry.start.is_none())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -76,6 +76,7 @@ impl Table {
     ) -> Option<Execution> {
         let mut entries = self.entries.lock();
         let entry = entries.get_mut(&number)?;
+
         let begin = || {
             let unwanted = CancellationToken::new();
             entry.start = Some(unwanted.clone().drop_guard());
@@ -103,17 +104,20 @@ impl Table {
 
     /// Passes on the outcome of a call, unless it still runs. `failure` is why it has none.
     pub(super) async fn answer(&self, number: u64, failure: Option<String>) {
-        // Without a reader, nobody wants it.
+        // If the reader has gone, nobody needs the answer.
         let Ok(room) = self.answers.reserve().await else { return };
+
         let mut entries = self.entries.lock();
         let Occupied(mut entry) = entries.entry(number) else { return };
         let failure = failure.or_else(|| Some("another worker took it".to_owned()));
+
         if entry.get().execution.is_some() && entry.get().outcome.is_none() {
             entry.get_mut().failure = failure;
             return;
         }
+
         room.send(match entry.remove().outcome {
-            Some(it) => (number, serde_json::to_string(&it.parcel).ok(), it.failure),
+            Some(outcome) => (number, serde_json::to_string(&outcome.parcel).ok(), outcome.failure),
             None => (number, None, failure),
         });
     }

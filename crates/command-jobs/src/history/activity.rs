@@ -41,7 +41,8 @@ impl History {
     }
 }
 
-/// `gzip` and `cp -p` give a new file an old time of modification, but they cannot set this one.
+/// Returns the file's ctime. `gzip` and `cp -p` give a new file an old time of modification, but
+/// they cannot set this one.
 pub(super) fn change_time(file: &Metadata) -> f64 {
     file.ctime() as f64 + file.ctime_nsec() as f64 / 1e9
 }

@@ -12,8 +12,8 @@ use crate::Invalid;
 use crate::inputs::Inputs;
 use crate::stored::{Input, input_text};
 
-/// How long the next input, and all of them, may take once the job could start. Only the order of
-/// the results gains from the wait.
+/// How long the next input, and all inputs together, may take once the job could start. The wait
+/// only lets the results come in the order of the line.
 const READ_AHEAD_TIME: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
 /// The number of new inputs that can come before the stored ones have.
 const NEW_AHEAD_MAX: usize = 1_000_000;
@@ -22,9 +22,10 @@ const NEW_AHEAD_MAX: usize = 1_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Demand {
     Nothing,
-    /// A user who has removed an input does not expect it to run.
+    /// Those without a result, because a user who has removed an input does not expect it to run.
     Unfinished,
-    /// Another batch can have the inputs of one that is done.
+    /// All of them. With batches, a line could otherwise put the inputs of a done task into another
+    /// batch.
     All,
 }
 
@@ -40,7 +41,7 @@ impl Demand {
 
 impl History {
     /// Returns the stored inputs followed by the new ones of `line`, and the order of the results.
-    /// With `keeps_absent`, that has the tasks of an interrupted job which the line lacks.
+    /// With `keeps_absent`, the order also has the tasks of an interrupted job that the line lacks.
     #[compile_once]
     pub async fn arrange(
         self,
@@ -194,7 +195,7 @@ impl Lister {
 
     fn list(&mut self, index: u64) {
         let is_listed = self.is_listed.get_mut(index as usize);
-        if !is_listed.is_some_and(|it| std::mem::replace(it, true)) {
+        if !is_listed.is_some_and(|is_listed| std::mem::replace(is_listed, true)) {
             // With `--detach`, nobody reads the results.
             let _ = self.sender.send(index);
         }

@@ -29,7 +29,7 @@ use crate::stored::{CommandJob, Input, Output, Parameters, Text};
 /// The size of the inputs that are read into memory, with what each task needs beside its own.
 const BYTES_MAX: usize = 512 << 20;
 const TASK_BYTES: usize = 100;
-/// A reading can miss a task that a worker hands back.
+/// How often the tasks are read, because one reading can miss a task that a worker hands back.
 const READINGS_MAX: usize = 3;
 
 /// How often each value of an input occurs in the tasks that are not retired, by its hash.
@@ -40,7 +40,7 @@ pub struct History {
     /// By their indices.
     tasks: Vec<Task>,
     values: Uses,
-    /// The hashes of their file names, without extensions.
+    /// The hashes of the inputs' file names, without extensions.
     stems: HashSet<u64>,
     /// See [`Parameters::began`].
     began: Option<f64>,
@@ -48,7 +48,7 @@ pub struct History {
 }
 
 struct Task {
-    /// As JSON, which takes one allocation.
+    /// The input as JSON, which takes only one allocation.
     input: Box<[u8]>,
     state: State,
     /// When its command has run, as Unix time in seconds.
@@ -117,8 +117,9 @@ impl History {
     /// Returns whether a line with these first inputs is that of the job.
     pub fn is_continued_by(&self, line: &Preview, demand: Demand) -> bool {
         let values: HashSet<_> = line.rows.iter().flatten().map(|value| hash(value)).collect();
-        let is_in_line =
-            |task: &Task| task.decode().iter().flatten().all(|it| values.contains(&hash(&it.0)));
+        let is_in_line = |task: &Task| {
+            task.decode().iter().flatten().all(|value| values.contains(&hash(&value.0)))
+        };
         let mut demanded = self.tasks.iter().filter(|task| demand.includes(task));
         self.tasks.iter().any(is_in_line) && (!line.is_whole || demanded.all(is_in_line))
     }
@@ -142,7 +143,7 @@ impl Task {
 
 impl Found {
     async fn read(&mut self, job: &CommandJob) -> Result<(), Error> {
-        // The results come last, because tasks move there.
+        // The results are read last, so a task that finishes meanwhile is found among them.
         job.for_each_unfinished(|index, input| self.add(index, &input, State::Unfinished, None))
             .await?;
 
@@ -163,8 +164,10 @@ impl Found {
             return;
         }
         // A task can fail before its command starts.
-        let time = output.filter(|it| it.start > 0.0).map(|it| it.start..it.start + it.seconds);
-        let stamp = output.and_then(|it| it.inputs_stamp);
+        let time = output
+            .filter(|output| output.start > 0.0)
+            .map(|output| output.start..output.start + output.seconds);
+        let stamp = output.and_then(|output| output.inputs_stamp);
         let task = Task { input: encode(input).into(), state, time, stamp };
 
         let bytes = task.input.len() + TASK_BYTES;

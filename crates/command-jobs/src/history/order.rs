@@ -56,7 +56,7 @@ impl Sorter {
             }
         }
 
-        // The last item says whether the job is whole.
+        // The stream ends with an error if a result is missing, so it is read to its end.
         while self.results.try_next().await?.is_some() {}
         Ok(None)
     }
@@ -64,7 +64,7 @@ impl Sorter {
     /// Returns `None` if the job has stopped without this result.
     async fn find(&mut self, index: u64) -> Result<Option<FinishedCommand>, Error> {
         if let Some((mut task, place)) = self.early.remove(&index) {
-            task.output = self.load(place).map_err(unkept)?;
+            task.output = self.load(place).map_err(spool_error)?;
             return Ok(Some(task));
         }
 
@@ -72,7 +72,7 @@ impl Sorter {
             if task.index == index {
                 return Ok(Some(task));
             }
-            let place = self.save(task.output.take().as_ref()).map_err(unkept)?;
+            let place = self.save(task.output.take().as_ref()).map_err(spool_error)?;
             self.early.insert(task.index, (task, place));
         }
         Ok(None)
@@ -91,7 +91,7 @@ impl Sorter {
     }
 }
 
-fn unkept(error: io::Error) -> Error {
+fn spool_error(error: io::Error) -> Error {
     let message = format!("cannot keep an output in {}", std::env::temp_dir().display());
     Error::new(ErrorKind::Aborted, message)
         .with_source(error)

@@ -48,22 +48,27 @@ impl History {
         let values = self.values.clone();
         let stems = if are_words { self.stems.clone() } else { HashSet::new() };
         let activity = self.activity();
-        // It is `None` once a further row has come too early.
+        // The number of stored values that the line has yet to repeat. It is `None` once a new row
+        // has come before them.
         let mut awaited =
             Some(values.values().sum::<u64>()).filter(|_| !are_words || self.has_finished);
 
         move |row| {
-            let is_named_after_input = |it: &Vec<u8>| {
-                !values.contains_key(&hash(it)) && stems.contains(&hash(stem_of(it)))
+            let is_named_after_input = |value: &Vec<u8>| {
+                !values.contains_key(&hash(value)) && stems.contains(&hash(stem_of(value)))
             };
-            let mut further = row.iter().filter(|it| !values.contains_key(&hash(it))).peekable();
+            let mut further =
+                row.iter().filter(|value| !values.contains_key(&hash(value))).peekable();
             match (awaited, further.peek()) {
                 (Some(0), _) if !row.iter().any(is_named_after_input) => return false,
                 (Some(0), _) => {}
-                (_, None) => awaited = awaited.map(|it| it.saturating_sub(row.len() as u64)),
+                (_, None) => awaited = awaited.map(|count| count.saturating_sub(row.len() as u64)),
                 (_, Some(_)) => awaited = None,
             }
-            further.find(|it| has_appeared(it, &activity)).inspect(|it| held.add(it)).is_some()
+            further
+                .find(|value| has_appeared(value, &activity))
+                .inspect(|value| held.add(value))
+                .is_some()
         }
     }
 }

@@ -7,12 +7,12 @@ use futures_util::future::OptionFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::Host;
-use crate::protocol::{Order, Plan, Setback};
+use crate::protocol::{AttemptError, Order, Plan};
 use crate::resources::{Account, Capacity, Declared, GPU_VARIABLE, Grant};
 
 /// How long a task waits here, before other machines get the chance to run it.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// More than any worker has slots.
+/// A number of permits that exceeds the slots of any worker.
 const TASKS_MAX: u32 = 1 << 20;
 
 /// What limits the tasks of one job.
@@ -20,15 +20,15 @@ pub(crate) struct Admission {
     pub(super) cores: u32,
     pub(super) tasks_max: u32,
     account: Option<Account>,
-    /// A task that runs alone takes all permits.
-    company: Semaphore,
+    /// Each task takes one permit, and a task that must run alone takes all.
+    sharing: Semaphore,
 }
 
 /// What a task holds while it runs.
 pub(crate) struct Admitted<'a> {
     pub(super) grant: Option<Grant>,
     _slot: Option<OwnedSemaphorePermit>,
-    _company: SemaphorePermit<'a>,
+    _sharing: SemaphorePermit<'a>,
 }
 
 impl Admission {
@@ -36,9 +36,10 @@ impl Admission {
     pub(super) async fn new(host: &Host, plan: &Plan) -> Result<Self, String> {
         let own = host.settings.declared;
         let declared = Declared { cores: plan.cores.or(own.cores), ..own };
-        let company = Semaphore::new(TASKS_MAX as usize);
-        let open = Self { cores: declared.cores(), tasks_max: TASKS_MAX, account: None, company };
+        let sharing = Semaphore::new(TASKS_MAX as usize);
+        let open = Self { cores: declared.cores(), tasks_max: TASKS_MAX, account: None, sharing };
         let Some(needs) = plan.parameters.resources else { return Ok(open) };
+
         let gpus = plan.description.environment.get(GPU_VARIABLE);
         let gpus = gpus.map(|list| String::from_utf8_lossy(&list.0).into_owned());
         let capacity = Capacity::find(&host.settings.name, declared, gpus, needs).await;
@@ -52,21 +53,23 @@ impl Admission {
         order: &Order,
         slots: Option<&Slots>,
         stop: impl Future<Output = ()>,
-    ) -> Result<Admitted<'_>, Setback> {
+    ) -> Result<Admitted<'_>, AttemptError> {
         let admit = async {
             let count = if order.runs_alone { TASKS_MAX } else { 1 };
-            let company = self.company.acquire_many(count).await.expect("it is never closed");
+            let sharing = self.sharing.acquire_many(count).await.expect("it is never closed");
+
             let take = async {
                 let slot = OptionFuture::from(slots.map(|slots| slots.acquire(1))).await;
                 let grant = OptionFuture::from(self.account.as_ref().map(Account::take)).await;
-                let grant = grant.transpose().map_err(Setback::OfMachine)?;
-                Ok(Admitted { grant, _slot: slot, _company: company })
+                let grant = grant.transpose().map_err(AttemptError::OfMachine)?;
+                Ok(Admitted { grant, _slot: slot, _sharing: sharing })
             };
-            tokio::time::timeout(WAIT_MAX, take).await.unwrap_or(Err(Setback::Busy))
+            tokio::time::timeout(WAIT_MAX, take).await.unwrap_or(Err(AttemptError::Busy))
         };
+
         tokio::select! {
             biased;
-            () = stop => Err(Setback::Stopped),
+            () = stop => Err(AttemptError::Stopped),
             admitted = admit => admitted,
         }
     }

@@ -15,9 +15,11 @@ use tokio_util::task::TaskTracker;
 use super::delivery::Delivery;
 use super::workspace::{Workspace, Workspaces};
 use super::{Executor, Host, Placement, feed};
-use crate::link::wire::{self, CHUNK_BYTES, Sink, Source};
+use crate::link::wire::{self, CHUNK_BYTES, WireReader, WireWriter};
 use crate::link::{Link, Stream};
-use crate::protocol::{Event, Notice, Order, Plan, Ready, Request, Setback, VERSION, Verdict};
+use crate::protocol::{
+    AttemptError, AttemptResult, Event, Notice, Order, Plan, Ready, Request, VERSION,
+};
 use crate::recording::Recording;
 use crate::scratch;
 use crate::sent::LocalCopy;
@@ -25,9 +27,9 @@ use crate::sent::LocalCopy;
 /// The interval at which the output of a running command travels.
 const OUTPUT_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the submitter has to close the link, once this side has nothing more to say.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(6);
-/// A disk may be silent this many times as long as the link.
-const DISK_PATIENCE: u32 = 3;
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(6);
+/// A disk counts as dead after this many times the silence that ends a link.
+const DISK_TIMEOUT_FACTOR: u32 = 3;
 
 /// Who decides how many tasks run.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,30 +42,34 @@ pub(crate) enum Slots {
 /// Works until the link ends. Returns the reason if this machine cannot run the job.
 pub(crate) async fn serve(host: &Arc<Host>, link: Link, slots: Slots) -> Option<String> {
     let mut control = link.accept().await.ok()?;
+
     let agent = tokio::select! {
         biased;
         _ = link.ended() => return None,
         () = host.settings.worker.stopping() => return None,
         agent = Agent::start(host, &link, &mut control, slots) => agent,
     };
+
     let agent = match agent {
         Ok(agent) => Arc::new(agent),
         Err(reason) => {
             wire::send(&mut control, Notice::Unfit(reason.clone())).await.ok()?;
-            let _ = timeout(FAREWELL_TIMEOUT, link.ended()).await;
+            let _ = timeout(CLOSE_TIMEOUT, link.ended()).await;
             return Some(reason);
         }
     };
+
     let running = TaskTracker::new();
     tokio::select! {
         _ = agent.accept(&link, &running) => {}
         _ = agent.follow_worker(&mut control, link.silence()) => {}
     }
+
     link.close();
     agent.stop.cancel();
     running.close();
-    // A dead disk must not keep this process.
-    let _ = timeout(FAREWELL_TIMEOUT, running.wait()).await;
+    // A command that hangs on a dead disk must not keep this process alive.
+    let _ = timeout(CLOSE_TIMEOUT, running.wait()).await;
     agent.refusal.lock().take()
 }
 
@@ -108,8 +114,9 @@ impl Agent {
         }
 
         let changes = copy.as_ref().map(|copy| copy.changes.clone());
-        let sent = changes.as_ref().map(|it| it.folder.clone());
+        let sent = changes.as_ref().map(|changes| changes.folder.clone());
         let executor = Executor::new(host, plan, changes, false).await?;
+
         let workspaces = match &executor.plan.description.files {
             Some(files) => {
                 let from = receiver.as_mut().map(|receiver| (control, receiver));
@@ -117,6 +124,7 @@ impl Agent {
             }
             None => None,
         };
+
         Ok(Self {
             host: host.clone(),
             slots,
@@ -134,17 +142,19 @@ impl Agent {
         let settings = &self.host.settings;
         let slots = (self.slots == Slots::OfHost).then_some(settings.slots);
         wire::send(control, Notice::Ready(Ready { slots, ..self.executor.ready() })).await?;
+
         let folder = self.executor.plan.parameters.scratch_folder();
         let notice = tokio::select! {
             () = settings.worker.slots().draining() => Notice::Leaving,
-            () = scratch::hangs(&folder, silence.saturating_mul(DISK_PATIENCE)) => {
+            () = scratch::hangs(&folder, silence.saturating_mul(DISK_TIMEOUT_FACTOR)) => {
                 Notice::Stuck(format!("its disk at {folder:?} does not answer"))
             }
         };
         wire::send(control, notice).await?;
+
         settings.worker.out_of_grace().await;
         self.stop.cancel();
-        tokio::time::sleep(FAREWELL_TIMEOUT).await;
+        tokio::time::sleep(CLOSE_TIMEOUT).await;
         Ok(())
     }
 
@@ -181,15 +191,18 @@ impl Agent {
     ) {
         let (mut from, mut to) = tokio::io::split(stream);
         let name = format!("task-{}.{number}", order.index + 1);
-        let workspace = self.workspaces.as_ref().map(|all| all.named(&name));
+        let workspace = self.workspaces.as_ref().map(|workspaces| workspaces.named(&name));
+
         let verdict = self.run(&order, workspace.as_ref(), (&mut from, &mut to), &stop).await;
         self.stops.lock().remove(&number);
-        if let Some((all, workspace)) = self.workspaces.as_ref().zip(workspace) {
-            all.leave(workspace, verdict.is_ok()).await;
+
+        if let Some((workspaces, workspace)) = self.workspaces.as_ref().zip(workspace) {
+            workspaces.leave(workspace, verdict.is_ok()).await;
         }
-        if let Err(Setback::OfMachine(reason)) = &verdict {
+        if let Err(AttemptError::OfMachine(reason)) = &verdict {
             self.refusal.lock().get_or_insert_with(|| reason.clone());
         }
+
         if wire::send(&mut to, Event::Ended(Box::new(verdict))).await.is_ok() {
             // The submitter closes the stream when it has the verdict.
             let _ = tokio::io::copy(&mut from, &mut tokio::io::sink()).await;
@@ -200,23 +213,28 @@ impl Agent {
         &self,
         order: &Order,
         workspace: Option<&Workspace>,
-        (from, to): (&mut impl Source, &mut impl Sink),
+        (from, to): (&mut impl WireReader, &mut impl WireWriter),
         stop: &CancellationToken,
-    ) -> Verdict {
+    ) -> AttemptResult {
         let plan = &self.executor.plan;
         let slots = (self.slots == Slots::OfHost).then(|| self.host.settings.worker.slots());
         let admitted = self.executor.admission.admit(order, slots, stop.cancelled()).await?;
         wire::send(to, Event::Admitted).await?;
+
         let mut filled = None;
-        if let Some((all, workspace)) = self.workspaces.as_ref().zip(workspace) {
-            let fill = stop.run_until_cancelled(all.fill(workspace, order, from));
-            let before = fill.await.ok_or(Setback::Stopped)??;
-            filled =
-                Some((Delivery { all, workspace, order, policy: &plan.parameters.rest }, before));
+        if let Some((workspaces, workspace)) = self.workspaces.as_ref().zip(workspace) {
+            let fill = stop.run_until_cancelled(workspaces.fill(workspace, order, from));
+            let before = fill.await.ok_or(AttemptError::Stopped)??;
+            filled = Some((
+                Delivery { workspaces, workspace, order, policy: &plan.parameters.rest },
+                before,
+            ));
         }
+
         let folder = workspace.map(Workspace::folder);
         let recording = Recording::new(plan.limits, plan.parameters.scratch_folder());
         let ended = CancellationToken::new();
+
         let command = async {
             let _ending = ended.drop_guard_ref();
             let placement = Placement {
@@ -227,10 +245,12 @@ impl Agent {
             };
             self.executor.run(order, placement, stop.cancelled()).await
         };
+
         let (verdict, forwarded) = tokio::join!(command, forward(&recording, to, &ended));
         let mut ran = forwarded.and(verdict)?;
+
         if let Some((delivery, before)) = filled {
-            delivery.all.require_same_common().await?;
+            delivery.workspaces.require_same_common().await?;
             delivery.deliver(before, &mut ran, to).await?;
         }
         Ok(ran)
@@ -240,9 +260,9 @@ impl Agent {
 /// Sends the output of a command as it grows, and the rest when it has `ended`.
 async fn forward(
     recording: &Recording,
-    to: &mut impl Sink,
+    to: &mut impl WireWriter,
     ended: &CancellationToken,
-) -> Result<(), Setback> {
+) -> Result<(), AttemptError> {
     let mut readers = recording.spools().map(|spool| spool.read_from(0));
     loop {
         let has_ended = timeout(OUTPUT_INTERVAL, ended.cancelled()).await.is_ok();
@@ -253,7 +273,9 @@ async fn forward(
                     Ok(0) => break,
                     Ok(_) => wire::send_with(to, Event::Output(stream), &chunk).await?,
                     Err(error) => {
-                        return Err(Setback::OfMachine(format!("cannot read an output: {error}")));
+                        return Err(AttemptError::OfMachine(format!(
+                            "cannot read an output: {error}"
+                        )));
                     }
                 }
             }

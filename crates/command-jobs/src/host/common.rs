@@ -30,15 +30,20 @@ impl Common {
         Ok(Self { root, entries })
     }
 
-    /// Adds what `folder` lacks. An old file must not pass for one of the `returns`.
+    /// Adds the files that `folder` lacks. It leaves out the paths that the task `returns`, so that
+    /// an old file never passes for its result.
     pub(super) fn add_to(&self, folder: &Path, returns: &[PathBuf]) -> io::Result<()> {
         let mut budget = COPIED_BYTES_MAX;
         for (inner, found) in &self.entries {
             let original = self.root.join(inner);
             let place = folder.join(inner);
-            if returns.iter().any(|it| place.starts_with(it)) || place.symlink_metadata().is_ok() {
+
+            if returns.iter().any(|returned| place.starts_with(returned))
+                || place.symlink_metadata().is_ok()
+            {
                 continue;
             }
+
             if found.is_dir() {
                 fs::create_dir(place)?;
             } else if found.is_symlink() {

@@ -8,13 +8,13 @@ use althing_process::blocking;
 use super::made::{Inventory, Made, without_parents};
 use super::workspace::{Workspace, Workspaces};
 use crate::link::tree::{self, Fault};
-use crate::link::wire::{self, Sink};
-use crate::protocol::{Event, Order, Ran, Setback};
+use crate::link::wire::{self, WireWriter};
+use crate::protocol::{AttemptError, Completion, Event, Order};
 use crate::scratch;
 use crate::stored::{Kept, RestPolicy, Text};
 
 pub(super) struct Delivery<'a> {
-    pub(super) all: &'a Arc<Workspaces>,
+    pub(super) workspaces: &'a Arc<Workspaces>,
     pub(super) workspace: &'a Workspace,
     pub(super) order: &'a Order,
     pub(super) policy: &'a RestPolicy,
@@ -25,9 +25,9 @@ impl Delivery<'_> {
     pub(super) async fn deliver(
         &self,
         before: Inventory,
-        ran: &mut Ran,
-        to: &mut impl Sink,
-    ) -> Result<(), Setback> {
+        ran: &mut Completion,
+        to: &mut impl WireWriter,
+    ) -> Result<(), AttemptError> {
         let workspace = self.workspace.clone();
         let mut made = blocking(move || before.changes(&workspace)).await;
 
@@ -35,7 +35,7 @@ impl Delivery<'_> {
             match self.send_returns(&made, ran, to).await {
                 Ok(returned) => made.forget(&returned),
                 Err(Fault::Unreadable(why)) => ran.failure = Some(format!("cannot return {why}")),
-                Err(_) => return Err(Setback::Lost),
+                Err(_) => return Err(AttemptError::Lost),
             }
         }
 
@@ -51,8 +51,8 @@ impl Delivery<'_> {
     async fn send_returns(
         &self,
         made: &Made,
-        ran: &mut Ran,
-        to: &mut impl Sink,
+        ran: &mut Completion,
+        to: &mut impl WireWriter,
     ) -> Result<Vec<Text>, Fault> {
         let matches = made.matches(&self.order.patterns).map_err(Fault::Unreadable)?;
         let paths = self.order.returns_with(&matches);
@@ -68,7 +68,11 @@ impl Delivery<'_> {
     }
 
     /// Returns where the files stay, if one cannot travel.
-    async fn send_rest(&self, made: Made, to: &mut impl Sink) -> Result<Option<Kept>, Setback> {
+    async fn send_rest(
+        &self,
+        made: Made,
+        to: &mut impl WireWriter,
+    ) -> Result<Option<Kept>, AttemptError> {
         let parcel = self.workspace.root.with_added_extension("rest");
         let _removing = scopeguard::guard(parcel.clone(), |parcel| scratch::remove(&parcel));
         let target = parcel.clone();
@@ -79,28 +83,28 @@ impl Delivery<'_> {
             match tree::send(to, &parcel, &[Text::of_path(".")]).await {
                 Ok(()) => return Ok(None),
                 Err(Fault::Unreadable(_)) => {}
-                Err(_) => return Err(Setback::Lost),
+                Err(_) => return Err(AttemptError::Lost),
             }
         }
         self.keep(made).await.map(Some)
     }
 
-    async fn keep(&self, made: Made) -> Result<Kept, Setback> {
+    async fn keep(&self, made: Made) -> Result<Kept, AttemptError> {
         let count = made.files.len();
         let first = made.files[0].clone();
-        if !self.all.cleans_up() {
+        if !self.workspaces.cleans_up() {
             let folder = Text::of_path(self.workspace.folder());
             return Ok(Kept { folder, count, example: first });
         }
 
-        let all = self.all.clone();
+        let workspaces = self.workspaces.clone();
         let name = self.workspace.root.file_name().unwrap_or_default().to_owned();
         let set_aside = move || {
-            let folder = all.lasting_folder()?.join(name);
+            let folder = workspaces.lasting_folder()?.join(name);
             made.link_into(&folder).map(|()| folder)
         };
         let folder = blocking(set_aside).await.map_err(|error| {
-            Setback::OfTask(format!(
+            AttemptError::OfTask(format!(
                 "cannot keep {:?}, which has not returned: {error}",
                 first.as_path()
             ))

@@ -19,9 +19,9 @@ use tokio::time::{Instant, sleep};
 
 use super::Host;
 use super::admission::{Admission, Admitted};
-use super::feed::{Feed, pour};
+use super::feed::{Feed, write_feed};
 use crate::needs::find_program;
-use crate::protocol::{Order, Plan, Ran, Ready, Setback, Verdict};
+use crate::protocol::{AttemptError, AttemptResult, Completion, Order, Plan, Ready};
 use crate::recording::{Fault, Recording};
 use crate::resources::GPU_VARIABLE;
 use crate::sent::ChangeWatch;
@@ -66,9 +66,9 @@ pub(crate) struct Placement<'a> {
 }
 
 /// Why a command was ended, unless its worker stops or its output cannot be kept.
-enum Cut {
+enum Termination {
     TimeLimit(Duration),
-    NoInput(Setback),
+    NoInput(AttemptError),
 }
 
 impl Executor {
@@ -89,14 +89,17 @@ impl Executor {
                  submit the job with --env {name}"
             ));
         }
+
         if parameters.temporary_folder.is_some() {
             let folder = parameters.scratch_folder();
             let created = tokio::fs::create_dir_all(&folder).await;
             created.map_err(|error| format!("cannot create {folder:?} (--tmpdir): {error}"))?;
         }
+
         let has_workspaces = description.files.is_some();
         let keeps_folder = keeps_folder || has_workspaces;
-        let wanted = copy.as_ref().map_or_else(|| description.folder.as_path(), |it| &it.folder);
+        let wanted =
+            copy.as_ref().map_or_else(|| description.folder.as_path(), |copy| &copy.folder);
         let own = std::env::current_dir().unwrap_or_default();
         let folder = (!keeps_folder && wanted.is_dir()).then(|| wanted.to_owned());
         let warning = (folder.is_none() && !keeps_folder).then(|| {
@@ -104,8 +107,11 @@ impl Executor {
             let own = own.display();
             format!("there is no folder {wanted}, so `{name}` runs in {own}")
         });
-        // The own PWD stays, because it can have the links by which the user has come here.
-        let folder = folder.filter(|it| *it != own);
+
+        // In this process's own folder, `PWD` stays as it is, because it can spell the path with
+        // the links that the user has followed.
+        let folder = folder.filter(|folder| *folder != own);
+
         let start = folder.as_ref().unwrap_or(&own);
         let path = description.environment.get("PATH");
         let is_missing = |name: &&String| {
@@ -113,16 +119,21 @@ impl Executor {
             !travels && find_program(name.as_bytes(), start, path).is_none()
         };
         let missing = parameters.programs.iter().filter(is_missing).cloned().collect();
+
         let has_gpus = parameters.resources.is_some_and(|needs| needs.gpus.is_some());
-        // The job's list then names the GPUs from which each task gets its own.
-        let environment =
-            description.environment.iter().filter(|it| !has_gpus || it.0 != GPU_VARIABLE);
+        // With `--gpus`, the job's variable lists all GPUs, and each task gets a variable with only
+        // its own.
+        let environment = description
+            .environment
+            .iter()
+            .filter(|variable| !has_gpus || variable.0 != GPU_VARIABLE);
+
         Ok(Self {
             admission: Admission::new(host, &plan).await?,
             host: host.clone(),
             template: description.template(),
             environment: environment
-                .map(|(name, it)| (name.clone(), OsStr::from_bytes(&it.0).into()))
+                .map(|(name, value)| (name.clone(), OsStr::from_bytes(&value.0).into()))
                 .collect(),
             missing,
             folder,
@@ -149,19 +160,20 @@ impl Executor {
         order: &Order,
         placement: Placement<'_>,
         stop: impl Future<Output = ()>,
-    ) -> Verdict {
+    ) -> AttemptResult {
         let slot = self.host.tasks.add(self.plan.id, order.index + 1);
         let command = self.command(order, &placement, slot.index as u32 + 1);
-        let verdict = self.run_command(command.map_err(Setback::OfTask)?, placement, stop).await;
+        let verdict =
+            self.run_command(command.map_err(AttemptError::OfTask)?, placement, stop).await;
         self.require_same_copy().await?;
         verdict
     }
 
     /// After a change, a task may have read wrong files, or written a result that would be lost.
-    async fn require_same_copy(&self) -> Result<(), Setback> {
-        let Some(copy) = self.copy.clone().filter(|it| !it.is_quiet()) else { return Ok(()) };
+    async fn require_same_copy(&self) -> Result<(), AttemptError> {
+        let Some(copy) = self.copy.clone().filter(|copy| !copy.is_quiet()) else { return Ok(()) };
         let Some(path) = blocking(move || copy.last_change()).await else { return Ok(()) };
-        Err(Setback::OfMachine(format!(
+        Err(AttemptError::OfMachine(format!(
             "a task or another program has changed the sent files at {path:?}; tasks must write \
              elsewhere, as into `mktemp -d` or a path of --return"
         )))
@@ -177,6 +189,7 @@ impl Executor {
         let expanded = self.template.expand(Values::new(&rows(&order.input), sequence, slot));
         let Expanded { words, variables } = expanded.map_err(|refusal| refusal.to_line())?;
         let (program, arguments) = words.split_first().ok_or("the task has no input")?;
+
         let mut command = Command::new(program);
         command.envs(placement.admitted.grant.iter().flat_map(|grant| grant.variables()));
         command.args(arguments).envs(self.environment.iter().cloned()).envs(variables).envs([
@@ -187,6 +200,7 @@ impl Executor {
             ("PARALLEL_SEQ", sequence.to_string()),
             ("PARALLEL_JOBSLOT", slot.to_string()),
         ]);
+
         if self.copy.is_some() {
             // As root, Python would put its cache beside each module that it imports.
             command.env("PYTHONDONTWRITEBYTECODE", "1");
@@ -202,10 +216,11 @@ impl Executor {
         mut command: Command,
         Placement { mut feed, recording, .. }: Placement<'_>,
         stop: impl Future<Output = ()>,
-    ) -> Verdict {
+    ) -> AttemptResult {
         let start = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let began = Instant::now();
         let mut stop = pin!(stop);
+
         let finished = loop {
             let finished = self.start(&mut command, feed.as_mut(), recording, &mut stop).await;
             match finished.as_ref().err().and_then(Errno::from_io_error) {
@@ -216,39 +231,43 @@ impl Executor {
             }
             sleep(RESOURCE_PAUSE).await;
         };
+
         let mut output = Output {
             start: start.as_secs_f64(),
             seconds: began.elapsed().as_secs_f64(),
             warning: self.warning.clone(),
             ..Output::default()
         };
+
         let (finished, cut) = match finished {
             Ok(finished) => finished,
             Err(error) => {
                 let program = printable(command.as_std().get_program().as_bytes());
                 let reason = format!("cannot run `{program}`: {error}");
-                if !self.is_fault_of_input(&error) || self.finds_nothing(Some(NOT_FOUND)) {
-                    return Err(Setback::OfMachine(reason));
+                if !self.is_fault_of_input(&error) || self.count_not_found(Some(NOT_FOUND)) {
+                    return Err(AttemptError::OfMachine(reason));
                 }
                 output.exit_code = Some(NOT_FOUND);
-                return Ok(Ran { output, failure: Some(reason), is_whole: true });
+                return Ok(Completion { output, failure: Some(reason), is_whole: true });
             }
         };
+
         let recorded = recording.end(&finished.stderr);
         let is_whole = recorded.is_ok();
         let failure = match (recorded, cut) {
-            (_, Some(Cut::NoInput(setback))) => return Err(setback),
+            (_, Some(Termination::NoInput(setback))) => return Err(setback),
             (Err(Fault::OfTask(reason)), _) => Some(reason),
-            (Err(Fault::OfMachine(reason)), _) => return Err(Setback::OfMachine(reason)),
-            (_, Some(Cut::TimeLimit(limit))) => {
+            (Err(Fault::OfMachine(reason)), _) => return Err(AttemptError::OfMachine(reason)),
+            (_, Some(Termination::TimeLimit(limit))) => {
                 Some(format!("the time limit of {} has passed", format_duration(limit)))
             }
-            _ => self.judge(&finished, began.elapsed()).await?,
+            _ => self.classify_exit(&finished, began.elapsed()).await?,
         };
+
         output.is_cut_short = finished.was_terminated;
         output.exit_code = finished.status.code();
         output.signal = finished.status.signal();
-        Ok(Ran { output, failure, is_whole })
+        Ok(Completion { output, failure, is_whole })
     }
 
     async fn start(
@@ -257,10 +276,14 @@ impl Executor {
         feed: Option<&mut Feed<'_>>,
         recording: &Recording,
         stop: impl Future<Output = ()>,
-    ) -> io::Result<(Finished, Option<Cut>)> {
-        let passes = (|it: &[u8]| recording.add_stdout(it), |it: &[u8]| recording.add_stderr(it));
+    ) -> io::Result<(Finished, Option<Termination>)> {
+        let passes = (
+            |bytes: &[u8]| recording.add_stdout(bytes),
+            |bytes: &[u8]| recording.add_stderr(bytes),
+        );
         let captures =
             [Capture::TailAndPass(0, &passes.0), Capture::TailAndPass(STDERR_TAIL, &passes.1)];
+
         let mut input = None;
         command.stdin(Stdio::null());
         if let Some(feed) = feed {
@@ -268,6 +291,7 @@ impl Executor {
             command.stdin(reader);
             input = Some((feed, Arc::new(writer)));
         }
+
         let mut cut = None;
         let end = async {
             let limit = self.plan.parameters.time_limit;
@@ -275,11 +299,12 @@ impl Executor {
                 () = stop => None,
                 () = recording.failed() => None,
                 () = sleep(limit.unwrap_or_default()), if limit.is_some() => {
-                    limit.map(Cut::TimeLimit)
+                    limit.map(Termination::TimeLimit)
                 }
-                Err(setback) = pour(&mut input) => Some(Cut::NoInput(setback)),
+                Err(setback) = write_feed(&mut input) => Some(Termination::NoInput(setback)),
             };
         };
+
         let commands = &self.host.commands;
         commands.fetch_add(1, Ordering::Relaxed);
         let _running = scopeguard::guard((), |()| _ = commands.fetch_sub(1, Ordering::Relaxed));
@@ -296,11 +321,16 @@ impl Executor {
     }
 
     /// Returns why a command that was not cut short has failed, or hands its task back.
-    async fn judge(&self, finished: &Finished, time: Duration) -> Result<Option<String>, Setback> {
+    async fn classify_exit(
+        &self,
+        finished: &Finished,
+        time: Duration,
+    ) -> Result<Option<String>, AttemptError> {
         let status = finished.status;
         if finished.was_terminated {
-            return Err(Setback::Stopped);
+            return Err(AttemptError::Stopped);
         }
+
         let is_stopped = match status.success() {
             true if self.host.settings.has_grace => false,
             true => self.host.settings.runner.may_be_part_of_stop(time).await,
@@ -308,36 +338,42 @@ impl Executor {
         };
         if is_stopped {
             self.host.settings.worker.stop();
-            return Err(Setback::Stopped);
+            return Err(AttemptError::Stopped);
         }
+
         // In a pipeline, only the message of a shell or a wrapper shows that a program is missing.
         let errors = String::from_utf8_lossy(&finished.stderr);
         let is_named = |name: &&String| {
-            let lines =
-                errors.lines().filter(|it| it.contains("not found") || it.contains("No such file"));
-            lines.flat_map(|it| it.split([' ', ':', '\'', '‘', '’'])).any(|word| word == *name)
+            let lines = errors
+                .lines()
+                .filter(|line| line.contains("not found") || line.contains("No such file"));
+            lines.flat_map(|line| line.split([' ', ':', '\'', '‘', '’'])).any(|word| word == *name)
         };
         let named = self.missing.iter().find(is_named);
         if let Some(name) =
             named.or_else(|| self.missing.first().filter(|_| status.code() == Some(NOT_FOUND)))
         {
-            return Err(Setback::OfMachine(format!(
+            return Err(AttemptError::OfMachine(format!(
                 "cannot run `{name}`: there is no such program"
             )));
         }
-        if self.finds_nothing(status.code()) {
+
+        if self.count_not_found(status.code()) {
             let reason = finished.reason();
-            return Err(Setback::OfMachine(format!("no command has found its program: {reason}")));
+            return Err(AttemptError::OfMachine(format!(
+                "no command has found its program: {reason}"
+            )));
         }
         Ok((!status.success()).then(|| finished.reason()))
     }
 
     /// Counts an exit code. Returns whether too many commands, and all so far, found no program.
-    fn finds_nothing(&self, code: Option<i32>) -> bool {
+    fn count_not_found(&self, code: Option<i32>) -> bool {
         let count = |count: u32| {
             Some(if code == Some(NOT_FOUND) { count.saturating_add(1) } else { u32::MAX })
         };
         let before = self.not_found.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count);
-        code == Some(NOT_FOUND) && before.is_ok_and(|it| (NOT_FOUND_MAX..u32::MAX).contains(&it))
+        code == Some(NOT_FOUND)
+            && before.is_ok_and(|count| (NOT_FOUND_MAX..u32::MAX).contains(&count))
     }
 }

@@ -10,24 +10,26 @@ use althing_process::blocking;
 use futures_util::TryStreamExt as _;
 use futures_util::stream::BoxStream;
 
-use crate::link::wire::{self, CHUNK_BYTES, Sink};
-use crate::protocol::Setback;
+use crate::link::wire::{self, CHUNK_BYTES, WireWriter};
+use crate::protocol::AttemptError;
 
-pub(crate) type Feed<'a> = BoxStream<'a, Result<Part, Setback>>;
+pub(crate) type Feed<'a> = BoxStream<'a, Result<Part, AttemptError>>;
 
+/// A piece of a block: bytes in memory, or a range of a file.
 pub(crate) enum Part {
     Bytes(Vec<u8>),
     OfFile(Arc<File>, Range<u64>),
 }
 
 /// Closes the pipe only after the whole feed, so that a command never takes a part for all of it.
-pub(super) async fn pour(
+pub(super) async fn write_feed(
     input: &mut Option<(&mut Feed<'_>, Arc<PipeWriter>)>,
-) -> Result<(), Setback> {
+) -> Result<(), AttemptError> {
     let Some((feed, pipe)) = input else { return Ok(()) };
     while let Some(part) = feed.try_next().await? {
         let pipe = pipe.clone();
-        // This process has the other end too, so a command may exit without reading all.
+        // This process also holds the reading end, so the write does not fail if the command exits
+        // without reading all.
         blocking(move || part.write_to(&pipe)).await?;
     }
     *input = None;
@@ -35,7 +37,7 @@ pub(super) async fn pour(
 }
 
 /// An empty payload ends a block.
-pub(crate) async fn send(mut feed: Feed<'_>, to: &mut impl Sink) -> Result<(), Setback> {
+pub(crate) async fn send(mut feed: Feed<'_>, to: &mut impl WireWriter) -> Result<(), AttemptError> {
     while let Some(part) = feed.try_next().await? {
         match part {
             Part::Bytes(bytes) => wire::send_with(to, (), &bytes).await?,
@@ -51,7 +53,7 @@ pub(crate) async fn send(mut feed: Feed<'_>, to: &mut impl Sink) -> Result<(), S
     Ok(wire::send(to, ()).await?)
 }
 
-pub(super) fn receive(from: &mut impl wire::Source) -> Feed<'_> {
+pub(super) fn receive(from: &mut impl wire::WireReader) -> Feed<'_> {
     Box::pin(futures_util::stream::try_unfold(from, |from| async move {
         let ((), bytes) = wire::receive_with(from).await?;
         Ok((!bytes.is_empty()).then_some((Part::Bytes(bytes), from)))
@@ -64,9 +66,11 @@ pub(crate) fn read(file: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
 }
 
 impl Part {
-    fn write_to(self, pipe: &PipeWriter) -> Result<(), Setback> {
+    fn write_to(self, pipe: &PipeWriter) -> Result<(), AttemptError> {
         let write = |bytes: Vec<u8>| {
-            (&mut &*pipe).write_all(&bytes).map_err(|error| Setback::OfMachine(error.to_string()))
+            (&mut &*pipe)
+                .write_all(&bytes)
+                .map_err(|error| AttemptError::OfMachine(error.to_string()))
         };
         match self {
             Self::Bytes(bytes) => write(bytes),
@@ -83,6 +87,6 @@ pub(crate) fn chunks(Range { start, end }: Range<u64>) -> impl Iterator<Item = R
     (start..end).step_by(CHUNK_BYTES).map(move |at| at..end.min(at + CHUNK_BYTES as u64))
 }
 
-fn unreadable(error: io::Error) -> Setback {
-    Setback::OfSubmitter(format!("cannot read a block, as when its file has shrunk: {error}"))
+fn unreadable(error: io::Error) -> AttemptError {
+    AttemptError::OfSubmitter(format!("cannot read a block, as when its file has shrunk: {error}"))
 }

@@ -68,7 +68,7 @@ impl Made {
     /// Leaves out these paths, and what lies below them.
     pub(super) fn forget(&mut self, paths: &[Text]) {
         let paths = BTreeSet::from_iter(paths.iter().map(Text::as_path));
-        self.files.retain(|file| !file.as_path().ancestors().any(|it| paths.contains(it)));
+        self.files.retain(|file| !file.as_path().ancestors().any(|folder| paths.contains(folder)));
     }
 
     /// Gives each file a second name below `target`, which is on the same disk.

@@ -86,7 +86,7 @@ impl Host {
         grace: Duration,
     ) -> io::Result<()> {
         let (link, session) = Link::resumable(Mode::Server);
-        let is_deserted = session.doubt();
+        let is_submitter_silent = session.heartbeat_check();
         let connect = reconnection::keep_connected(session, standard_streams()?, name, grace);
 
         let superseded = CancellationToken::new();
@@ -94,8 +94,9 @@ impl Host {
             let listener = reconnection::take_over(job_socket).await;
             let mut successor = None;
             let make_way = async {
-                successor =
-                    Some(reconnection::next_successor(listener.as_ref(), is_deserted).await);
+                successor = Some(
+                    reconnection::next_successor(listener.as_ref(), is_submitter_silent).await,
+                );
                 superseded.cancel();
                 std::future::pending().await
             };

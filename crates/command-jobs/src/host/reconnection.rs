@@ -18,10 +18,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::link::{Break, End, Session, standard_streams};
 
-/// A killed submitter closes its connection too. Its commands must end before their leases do, so
-/// the wait after a closed connection is this part of a lease.
-const CLOSED_PARTS_OF_LEASE: u32 = 3;
-/// It exceeds the time in which a worker ends its commands.
+/// After a closed connection, a host waits for a lease divided by this number. A killed submitter
+/// closes its connection too, and its commands must end before their leases do.
+const CLOSED_WAIT_DIVISOR: u32 = 3;
+/// How long a worker waits for an earlier one to end its commands. That one needs less.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
@@ -48,16 +48,16 @@ pub(super) async fn take_over(job_socket: &str) -> Option<Listener> {
     Listener::open(job_socket).ok()
 }
 
-/// Resolves when a later worker asks while `is_deserted` holds. That waits until the result is
-/// dropped.
+/// Resolves when a later worker connects while the submitter is silent. The later worker waits
+/// until the result is dropped.
 pub(super) async fn next_successor(
     listener: Option<&Listener>,
-    is_deserted: impl Fn() -> bool,
+    is_submitter_silent: impl Fn() -> bool,
 ) -> UnixStream {
     let Some(listener) = listener else { return pending().await };
     loop {
         let later = listener.accept().await;
-        if is_deserted() {
+        if is_submitter_silent() {
             return later;
         }
     }
@@ -107,7 +107,7 @@ impl Listener {
 
         let wait = match end {
             End::Silent => grace,
-            End::Closed => grace.min(session.silence() / CLOSED_PARTS_OF_LEASE),
+            End::Closed => grace.min(session.silence() / CLOSED_WAIT_DIVISOR),
         };
         tokio::select! {
             next = timeout(wait, self.accept()) => next.ok(),
@@ -129,7 +129,7 @@ impl Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        // On Linux there is no file.
+        // On Linux the socket has an abstract name, and no file.
         let _ = std::fs::remove_file(&self.path);
     }
 }
@@ -139,8 +139,9 @@ fn path_of(name: &str) -> PathBuf {
 }
 
 fn require_same_user(socket: &UnixStream) -> io::Result<()> {
-    match socket.peer_cred()?.uid() == geteuid().as_raw() {
-        true => Ok(()),
-        false => Err(io::ErrorKind::PermissionDenied.into()),
+    if socket.peer_cred()?.uid() == geteuid().as_raw() {
+        Ok(())
+    } else {
+        Err(io::ErrorKind::PermissionDenied.into())
     }
 }

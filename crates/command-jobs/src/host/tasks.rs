@@ -38,7 +38,7 @@ impl Tasks {
 
     /// Returns the numbers of a job's tasks.
     pub(crate) fn of_job(&self, job: u32) -> Vec<u64> {
-        self.slots.lock().iter().flatten().filter(|it| it.0 == job).map(|it| it.1).collect()
+        self.slots.lock().iter().flatten().filter(|slot| slot.0 == job).map(|slot| slot.1).collect()
     }
 
     /// Resolves when no task has run for this time.

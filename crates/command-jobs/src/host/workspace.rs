@@ -15,8 +15,8 @@ use super::common::Common;
 use super::made::Inventory;
 use crate::link::Stream;
 use crate::link::tree::{self, Durability, Fault};
-use crate::link::wire::Source;
-use crate::protocol::{Order, Plan, Setback};
+use crate::link::wire::WireReader;
+use crate::protocol::{AttemptError, Order, Plan};
 use crate::scratch::{self, Scratch};
 use crate::sent::base;
 use crate::stored::Text;
@@ -28,7 +28,7 @@ pub(super) struct Workspaces {
     scratch: Option<Scratch>,
     /// The start of the name of a folder that stays.
     lasting_prefix: String,
-    /// What outlasts the scratch folder, once a task has left a file.
+    /// The folder for files that must outlast the scratch folder, once a task has left one.
     lasting: Mutex<Option<PathBuf>>,
     /// The submitter's working folder.
     start: PathBuf,
@@ -53,16 +53,18 @@ impl Workspaces {
         let parent = plan.parameters.scratch_folder();
         let lasting_prefix = format!("althing-job-{}.", plan.name);
         let kept_as = (!plan.parameters.cleans_up).then(|| lasting_prefix.clone());
+
         let create = move || {
             let created = match kept_as {
-                Some(prefix) => scratch::private_folder(&parent, &prefix).map(|it| (it, None)),
-                None => Scratch::new(&parent).map(|it| (it.path.clone(), Some(it))),
+                Some(prefix) => scratch::private_folder(&parent, &prefix).map(|root| (root, None)),
+                None => Scratch::new(&parent).map(|scratch| (scratch.path.clone(), Some(scratch))),
             };
             created.map_err(|error| {
                 format!("cannot create a folder in {parent:?} (--tmpdir): {error}")
             })
         };
         let (root, scratch) = blocking(create).await?;
+
         let start = plan.description.folder.as_path().to_owned();
         let shared = Workspace { root: root.join("common"), start: start.clone() };
 
@@ -88,11 +90,11 @@ impl Workspaces {
     }
 
     /// After a change, a task may have read wrong files.
-    pub(super) async fn require_same_common(&self) -> Result<(), Setback> {
+    pub(super) async fn require_same_common(&self) -> Result<(), AttemptError> {
         let common = self.common.clone();
         let changed = blocking(move || Some(Path::new("/").join(common.changed_file()?))).await;
         changed.map_or(Ok(()), |path| {
-            Err(Setback::OfMachine(format!(
+            Err(AttemptError::OfMachine(format!(
                 "a task has changed its {path:?}, which all tasks share; --transferfile gives each \
                  a copy"
             )))
@@ -122,21 +124,25 @@ impl Workspaces {
         &self,
         workspace: &Workspace,
         order: &Order,
-        from: &mut impl Source,
-    ) -> Result<Inventory, Setback> {
+        from: &mut impl WireReader,
+    ) -> Result<Inventory, AttemptError> {
         workspace.receive(&order.transfers, from).await?;
-        let returns = Vec::from_iter(order.returns.iter().map(|it| workspace.place(it.as_path())));
-        let searched = order.patterns.iter().map(|it| workspace.place(&it.fixed_folder()));
+        let returns =
+            Vec::from_iter(order.returns.iter().map(|path| workspace.place(path.as_path())));
+        let searched =
+            order.patterns.iter().map(|pattern| workspace.place(&pattern.fixed_folder()));
         let searched = Vec::from_iter(searched);
+
         let common = self.common.clone();
         let own = workspace.clone();
-        let furnish = move || {
+        let prepare = move || {
             fs::create_dir_all(own.folder())?;
             returns.iter().filter_map(|path| path.parent()).try_for_each(fs::create_dir_all)?;
             searched.iter().try_for_each(fs::create_dir_all)?;
             common.add_to(&own.root, &returns).map(|()| Inventory::of(&own))
         };
-        blocking(furnish).await.map_err(|error| workspace.unwritable("its folders", &error))
+
+        blocking(prepare).await.map_err(|error| workspace.unwritable("its folders", &error))
     }
 
     /// Removes the folder, unless the user keeps those in which a command `has_run`.
@@ -153,11 +159,15 @@ impl Workspace {
         self.place(Path::new(""))
     }
 
-    async fn receive(&self, paths: &[Text], from: &mut impl Source) -> Result<(), Setback> {
+    async fn receive(
+        &self,
+        paths: &[Text],
+        from: &mut impl WireReader,
+    ) -> Result<(), AttemptError> {
         let places = Vec::from_iter(paths.iter().map(|path| self.place(path.as_path())));
         tree::receive(from, &places, Durability::Temporary).await.map_err(|fault| match fault {
-            Fault::Link => Setback::Lost,
-            Fault::Unreadable(reason) => Setback::OfTask(format!("cannot transfer {reason}")),
+            Fault::Link => AttemptError::Lost,
+            Fault::Unreadable(reason) => AttemptError::OfTask(format!("cannot transfer {reason}")),
             Fault::Unwritable(at, error) => {
                 self.unwritable(&format!("{:?}", paths[at].as_path()), &error)
             }
@@ -177,17 +187,17 @@ impl Workspace {
         self.root.join(inside)
     }
 
-    fn unwritable(&self, what: &str, error: &io::Error) -> Setback {
+    fn unwritable(&self, what: &str, error: &io::Error) -> AttemptError {
         use io::ErrorKind::{AlreadyExists, InvalidFilename, IsADirectory, NotADirectory};
 
         let disk = self.root.ancestors().nth(2).unwrap_or(&self.root);
         let reason = format!("cannot store {what} in {disk:?} (--tmpdir): {error}");
         match error.kind() {
-            _ if scratch::is_full(error) => Setback::NoRoom(reason),
+            _ if scratch::is_full(error) => AttemptError::NoRoom(reason),
             AlreadyExists | InvalidFilename | IsADirectory | NotADirectory => {
-                Setback::OfTask(reason)
+                AttemptError::OfTask(reason)
             }
-            _ => Setback::OfMachine(reason),
+            _ => AttemptError::OfMachine(reason),
         }
     }
 }

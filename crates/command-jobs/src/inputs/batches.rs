@@ -9,7 +9,8 @@ use crate::template::{Expanded, Row, Template, Values};
 /// The size up to which inputs fill a command. Linux limits one argument, and so a script, to
 /// 128 KiB.
 const COMMAND_BYTES_MAX: usize = 96 << 10;
-/// What an argument needs beside its text: a pointer, its end, and a longer name of its variable.
+/// The bytes that an argument needs beside its text: a pointer, its terminating zero, and the name
+/// of its variable.
 const ARGUMENT_BYTES: usize = 16;
 
 /// How many inputs a task has.
@@ -32,6 +33,7 @@ pub(super) fn split(
     let mut batch = Vec::new();
     let mut ready = VecDeque::new();
     let mut bytes = 0;
+
     let batches = std::iter::from_fn(move || {
         while ready.is_empty() {
             match (rows.next(), &batching) {
@@ -61,6 +63,7 @@ pub(super) fn split(
         }
         ready.pop_front().map(Ok)
     });
+
     let to_input = move |batch: Vec<Row>| -> Input {
         let batch = if is_flat { vec![batch.concat()] } else { batch };
         batch.into_iter().map(|row| row.into_iter().map(Text).collect()).collect()
@@ -79,10 +82,10 @@ fn added_size(template: &Template, row: &Row, is_flat: bool) -> usize {
         let variables = variables.iter().map(|(name, value)| name.len() + value.len());
         words
             .iter()
-            .map(|it| it.len())
+            .map(|word| word.len())
             .chain(variables)
-            .map(|it| it + ARGUMENT_BYTES)
+            .map(|bytes| bytes + ARGUMENT_BYTES)
             .sum::<usize>()
     };
-    size(2).saturating_sub(size(1)).max(row.iter().map(|it| it.len() + ARGUMENT_BYTES).sum())
+    size(2).saturating_sub(size(1)).max(row.iter().map(|value| value.len() + ARGUMENT_BYTES).sum())
 }

@@ -43,6 +43,7 @@ impl Columns {
                 Invalid::new(format!("line {number} is not UTF-8, which columns need"))
                     .hint("save the input as UTF-8")
             })?;
+
             if let Some(columns) = self.split_text(text) {
                 return Ok(columns.into_iter().map(String::into_bytes).collect());
             }
@@ -53,6 +54,7 @@ impl Columns {
                 ));
                 return Ok(self.split_plain(text).into_iter().map(String::into_bytes).collect());
             }
+
             let may_continue = line.len() < RECORD_BYTES_MAX;
             let Some(next) = may_continue.then(|| more.next()).flatten() else {
                 return Err(Invalid::new(format!("a quote in line {number} is not closed"))
@@ -68,8 +70,10 @@ impl Columns {
         if self.quotes == Quotes::Text || !text.contains('"') {
             return Some(self.split_plain(text));
         }
+
         let mut columns = Vec::new();
         let mut rest = Some(text);
+
         while let Some(text) = rest {
             let (mut column, mut after) = self.until_separator(text);
             let mut value = column.to_owned();
@@ -87,6 +91,7 @@ impl Columns {
                     );
                 }
             }
+
             columns.push(value);
             rest = after;
         }
@@ -99,7 +104,7 @@ impl Columns {
 
     /// Returns the trimmed text before the next separator, and the text after it.
     fn until_separator<'a>(&self, text: &'a str) -> (&'a str, Option<&'a str>) {
-        match self.separator.find_iter(text).find(|it| !it.is_empty()) {
+        match self.separator.find_iter(text).find(|found| !found.is_empty()) {
             Some(found) => (text[..found.start()].trim(), Some(&text[found.end()..])),
             None => (text.trim(), None),
         }
@@ -138,16 +143,18 @@ pub(super) fn require(
     rows.enumerate().map(move |(index, row)| {
         let (number, row) = row?;
         let shown = || format!("it is `{}`", printable_truncated(&row.join(&b"`, `"[..]), 200));
+
         if row.len() < needed {
-            let name = names.get(needed - 1).map(|it| format!(" (`{it}`)")).unwrap_or_default();
+            let name = names.get(needed - 1).map(|name| format!(" (`{name}`)")).unwrap_or_default();
             let message = format!("line {number} has no column {needed}{name}");
-            let separator = b";\t|,".iter().find(|it| row.len() == 1 && row[0].contains(it));
+            let separator = b";\t|,".iter().find(|mark| row.len() == 1 && row[0].contains(mark));
             if let Some(warn) = warn.filter(|_| index > 0 || separator.is_none()) {
                 if !std::mem::replace(&mut has_warned, true) {
                     warn(&format!("{message}; a missing column is empty, and --csv refuses it"));
                 }
                 return Ok(row);
             }
+
             let hint = match separator {
                 Some(found) => format!("pass --colsep '[{}]'", found.escape_ascii()),
                 None => "correct that line or --colsep, or pass --skip-first-line for a title"
@@ -156,6 +163,7 @@ pub(super) fn require(
             let hint = format!("{hint}; with `-I @@`, {{{needed}}} is text and @@ the input");
             return Err(Invalid::new(message).cause(shown()).hint(hint));
         }
+
         if row.len() > names.len() && !names.is_empty() {
             let message =
                 format!("line {number} has {} columns, and the header {}", row.len(), names.len());

@@ -35,7 +35,7 @@ enum List {
 }
 
 /// How a list is read.
-pub(super) struct Reading {
+pub(super) struct ListOptions {
     pub(super) separator: Separator,
     pub(super) columns: Option<Columns>,
     pub(super) has_header: bool,
@@ -52,18 +52,22 @@ impl Sources {
         let is_marker = |word: &Vec<u8>| starts_list(word);
         let (command, rest) =
             words.split_at(words.iter().position(is_marker).unwrap_or(words.len()));
+
         let mut groups: Vec<_> = files.iter().map(|path| vec![List::File(path.clone())]).collect();
         for part in rest.chunk_by(|_, next| !is_marker(next)) {
             let marker = String::from_utf8_lossy(&part[0]);
             let values = &part[1..];
             let file = |name: &Vec<u8>| List::File(OsStr::from_bytes(name).into());
-            let lists = match marker.starts_with("::::") {
-                true if values.is_empty() => {
-                    return Err(Invalid::new(format!("expected a file after `{marker}`")));
-                }
-                true => values.iter().map(file).collect(),
-                false => vec![List::Words(values.to_vec())],
+            let names_files = marker.starts_with("::::");
+            if names_files && values.is_empty() {
+                return Err(Invalid::new(format!("expected a file after `{marker}`")));
+            }
+            let lists = if names_files {
+                values.iter().map(file).collect()
+            } else {
+                vec![List::Words(values.to_vec())]
             };
+
             match (marker.ends_with('+'), groups.last_mut()) {
                 (false, _) => groups.extend(lists.into_iter().map(|list| vec![list])),
                 // GNU parallel then pairs other lists than the two beside the marker.
@@ -75,6 +79,7 @@ impl Sources {
                 (true, None) => groups.push(lists),
             }
         }
+
         if groups.is_empty() {
             groups.push(vec![List::File(STDIN.into())]);
         }
@@ -109,37 +114,47 @@ impl Sources {
     }
 
     fn stdin_count(&self) -> usize {
-        self.0.iter().flatten().filter(|it| matches!(it, List::File(path) if path == STDIN)).count()
+        self.0
+            .iter()
+            .flatten()
+            .filter(|list| matches!(list, List::File(path) if path == STDIN))
+            .count()
     }
 
     /// Returns the names of the columns, and the inputs.
-    pub(super) fn open(self, reading: &Reading) -> Result<(Vec<String>, Rows), Invalid> {
+    pub(super) fn open(self, reading: &ListOptions) -> Result<(Vec<String>, Rows), Invalid> {
         let mut names = Vec::new();
         let mut groups = Vec::new();
         let mut is_first = true;
+
         for group in self.0 {
             let mut lists = Vec::new();
             let is_paired = reading.links_all || group.len() > 1;
             for list in group {
                 let skips = std::mem::take(&mut is_first) && reading.skips_first;
                 let keeps_blank = reading.keeps_empty_words && matches!(list, List::Words(_));
+
                 let mut rows = list.open(reading, skips)?;
                 let separator = reading.separator;
                 let has_value = move |row: &Line| !is_blank(row, separator);
                 if reading.has_header
                     && let Some((_, header)) = rows.find(has_value).transpose()?
                 {
-                    names.extend(header.iter().map(|it| String::from_utf8_lossy(it).into_owned()));
+                    names.extend(
+                        header.iter().map(|name| String::from_utf8_lossy(name).into_owned()),
+                    );
                 }
+
                 lists.push(match (keeps_blank, is_paired) {
                     (true, _) => rows,
                     // A list that lost a line would give each later value the wrong partner.
-                    (false, true) => without_last(rows, move |row| !has_value(row)),
+                    (false, true) => without_trailing_blanks(rows, move |row| !has_value(row)),
                     (false, false) => Box::new(rows.filter(has_value)),
                 });
             }
             groups.extend(lists.into_iter().reduce(|left, right| pair(left, right, reading.warn)));
         }
+
         let mut groups = groups.into_iter();
         let first = groups.next().expect("there is a list");
         let join = if reading.links_all { pair_repeating } else { combine };
@@ -154,7 +169,7 @@ pub fn starts_list(word: &[u8]) -> bool {
 }
 
 impl List {
-    fn open(self, reading: &Reading, skips_first: bool) -> Result<Rows, Invalid> {
+    fn open(self, reading: &ListOptions, skips_first: bool) -> Result<Rows, Invalid> {
         type Lines = Box<dyn Iterator<Item = Result<Vec<u8>, Invalid>> + Send>;
         let is_line = reading.separator == Separator::Line;
         let lines: Lines = match self {
@@ -170,25 +185,30 @@ impl List {
                 };
                 let unreadable =
                     move |error| Invalid::new(format!("cannot read {name}")).cause(error);
-                let source: Box<dyn Read + Send> = match path == Path::new(STDIN) {
-                    true => Box::new(io::stdin()),
-                    false => Box::new(File::open(&path).map_err(&unreadable)?),
+                let source: Box<dyn Read + Send> = if path == Path::new(STDIN) {
+                    Box::new(io::stdin())
+                } else {
+                    Box::new(File::open(&path).map_err(&unreadable)?)
                 };
                 let records = Records::new(source, reading.separator);
                 Box::new(records.map(move |record| record.map_err(&unreadable)))
             }
         };
+
         let mut lines = (1..).zip(lines).skip(skips_first.into());
         let mut columns = reading.columns.clone();
         let splits_at_tabs = reading.has_header;
+
         Ok(Box::new(std::iter::from_fn(move || {
             let (number, line) = lines.next()?;
             let row = line.and_then(|line| match &mut columns {
                 _ if line.contains(&0) => Err(Invalid::new("an input contains a zero byte")
                     .hint("use -0 after `find -print0`")),
-                Some(columns) => columns.split(number, line, &mut lines.by_ref().map(|it| it.1)),
+                Some(columns) => {
+                    columns.split(number, line, &mut lines.by_ref().map(|line| line.1))
+                }
                 None if splits_at_tabs => {
-                    Ok(line.split(|it| *it == b'\t').map(Vec::from).collect())
+                    Ok(line.split(|byte| *byte == b'\t').map(Vec::from).collect())
                 }
                 None => Ok(vec![line]),
             });
@@ -199,12 +219,13 @@ impl List {
 
 fn is_blank(line: &Line, separator: Separator) -> bool {
     let is_text = separator != Separator::Byte(0);
-    let is_blank = |it: &Vec<u8>| if is_text { it.trim_ascii() } else { it }.is_empty();
+    let is_blank = |value: &Vec<u8>| if is_text { value.trim_ascii() } else { value }.is_empty();
     line.as_ref().is_ok_and(|(_, row)| row.iter().all(is_blank))
 }
 
-/// Leaves out the blank lines at the end. One of each run stands for all of it.
-fn without_last(rows: Rows, is_blank: impl Fn(&Line) -> bool + Send + 'static) -> Rows {
+/// Leaves out the blank lines at the end. A series of blank lines elsewhere is repeated from one of
+/// them, which keeps memory constant.
+fn without_trailing_blanks(rows: Rows, is_blank: impl Fn(&Line) -> bool + Send + 'static) -> Rows {
     let mut rows = rows.fuse();
     let mut blanks = repeat_n(None, 0);
     let mut after_blanks = None;
@@ -212,6 +233,7 @@ fn without_last(rows: Rows, is_blank: impl Fn(&Line) -> bool + Send + 'static) -
         if after_blanks.is_none() {
             let mut blank = None;
             let mut count = 0;
+
             after_blanks = loop {
                 match rows.next()? {
                     line if is_blank(&line) => (blank, count) = (Some(line), count + 1),
@@ -224,7 +246,8 @@ fn without_last(rows: Rows, is_blank: impl Fn(&Line) -> bool + Send + 'static) -
     }))
 }
 
-/// Fails at a blank line among the `count` inputs of one task, which would move the later ones.
+/// Fails at a blank line among the `count` inputs of one task, because skipping it would shift the
+/// later inputs.
 pub(super) fn require_adjacent(rows: Rows, count: usize) -> Rows {
     let mut previous = 0;
     Box::new(rows.enumerate().map(move |(index, line)| {
@@ -237,7 +260,8 @@ pub(super) fn require_adjacent(rows: Rows, count: usize) -> Rows {
     }))
 }
 
-/// GNU parallel splits a word at its line ends, which is wrong for the name of a file.
+/// Refuses a word with line ends unless it names a file. GNU parallel splits such a word, which is
+/// wrong for a file's name.
 fn require_one_value(word: &[u8]) -> Result<(), Invalid> {
     if !word.contains(&b'\n') || Path::new(OsStr::from_bytes(word)).exists() {
         return Ok(());
@@ -266,6 +290,7 @@ fn pair(mut left: Rows, mut right: Rows, warn: Warn) -> Rows {
 fn pair_repeating(left: Rows, right: Rows) -> Result<Rows, Invalid> {
     let left = load(left)?;
     let right = load(right)?;
+
     let pair = move |count: usize| {
         let length = left.len().max(right.len());
         let row = || [&left[count % left.len()][..], &right[count % right.len()]].concat();
@@ -291,7 +316,7 @@ fn load(rows: Rows) -> Result<Vec<Row>, Invalid> {
     let mut bytes = 0;
     for row in rows {
         let (_, row) = row?;
-        bytes += row.iter().map(|it| it.len() + 2 * size_of::<Row>()).sum::<usize>();
+        bytes += row.iter().map(|value| value.len() + 2 * size_of::<Row>()).sum::<usize>();
         if bytes > REPEATED_BYTES_MAX {
             return Err(Invalid::new("a list that repeats is larger than 256 MiB")
                 .hint("put the longest list first, or pair the lists with ::::+"));

@@ -23,7 +23,7 @@ use self::batches::Batching;
 use self::columns::Columns;
 pub use self::columns::Quotes;
 pub(crate) use self::lists::STDIN;
-use self::lists::{Reading, Rows};
+use self::lists::{ListOptions, Rows};
 pub use self::lists::{Sources, starts_list};
 pub use self::preview::Preview;
 use crate::needs::exported_function;
@@ -88,15 +88,18 @@ impl Reader {
     /// Reads the headers, and all lists but the first.
     #[compile_once]
     pub async fn open(&self, sources: Sources) -> Result<Opened, Invalid> {
-        let reading = Reading {
+        let reading = ListOptions {
             separator: self.separator,
-            columns: self.column_separator()?.map(|it| Columns::new(it, self.quotes, self.warn)),
+            columns: self
+                .column_separator()?
+                .map(|separator| Columns::new(separator, self.quotes, self.warn)),
             has_header: self.has_header,
             skips_first: self.skips_first,
             keeps_empty_words: sources.count() > 1 && !self.skips_empty_words,
             links_all: self.links_all,
             warn: self.warn,
         };
+
         let is_flat = self.is_flat();
         let has_columns = reading.columns.is_some();
         let mut syntax = Syntax {
@@ -105,6 +108,7 @@ impl Reader {
             ignores_input: self.count == Some(0),
             ..Syntax::default()
         };
+
         let rows;
         (syntax.names, rows) = blocking(move || sources.open(&reading)).await?;
         Ok(Opened { rows, syntax, has_columns })
@@ -123,6 +127,7 @@ impl Reader {
             None => Batching::Fill { template: template.clone(), slots },
             Some(count) => Batching::Count(count.max(1).into()),
         };
+
         let has_header = !syntax.names.is_empty();
         let rows = match self.count {
             // A column can span lines, and so leave a gap in their numbers.
@@ -131,16 +136,19 @@ impl Reader {
             }
             _ => rows,
         };
+
         // A table has all its columns in each line. Other lines can leave out their last ones.
         let may_be_short = has_columns && !has_header && self.quotes != Quotes::Csv;
         let warn = may_be_short.then_some(self.warn);
         let rows = columns::require(rows, template.columns, syntax.names, warn);
+
         let (sender, receiver) = mpsc::channel(BUFFERED_MAX);
         std::thread::spawn(move || {
             let mut tasks = batches::split(rows, batching, is_flat);
             tasks.all(|task| sender.blocking_send(task).is_ok())
         });
         let inputs = from_channel(receiver);
+
         let names_programs =
             !template.programs_among(Values::new(&[vec![Vec::new()]], 1, 1)).is_empty();
         let may_refuse = has_columns || template.columns > 1 || names_programs;
@@ -166,6 +174,7 @@ impl Reader {
         };
         let literal = regex_lite::escape(text);
         let is_character = text.chars().count() == 1;
+
         let refusal = |why: &str| {
             Invalid::new(format!("--colsep `{}` {why}", printable_truncated(text.as_bytes(), 80)))
                 .hint(format!("write a regular expression, such as {}", shell_quote(&literal)))
@@ -196,22 +205,31 @@ async fn check_ahead(inputs: Inputs, template: &Template) -> Result<Inputs, Inva
     let mut checked = Vec::new();
     let mut bytes = 0;
     let deadline = Instant::now() + CHECK_AHEAD_MAX.0;
+
     while bytes < CHECK_AHEAD_MAX.1 {
         let Ok(Some(input)) = timeout_at(deadline, inputs.next()).await else { break };
         let input = input?;
+
         let rows = rows(&input);
         template.expand(Values::new(&rows, 1, 1))?;
         template
             .programs_among(Values::new(&rows, 1, 1))
             .iter()
-            .try_for_each(|it| require_program(it, template.is_one_script()))?;
-        bytes += input.iter().flatten().map(|it| it.0.len() + 2 * size_of::<Text>()).sum::<usize>();
+            .try_for_each(|program| require_program(program, template.is_one_script()))?;
+
+        bytes += input
+            .iter()
+            .flatten()
+            .map(|value| value.0.len() + 2 * size_of::<Text>())
+            .sum::<usize>();
         checked.push(Ok(input));
     }
+
     Ok(stream::iter(checked).chain(inputs).boxed())
 }
 
-/// GNU parallel gives an input in the place of the program to a shell.
+/// Refuses an input in the place of the program that only a shell could run. GNU parallel passes
+/// such an input to a shell.
 fn require_program(name: &[u8], has_shell: bool) -> Result<(), Invalid> {
     if !has_shell && exported_function(name).is_some() {
         let name = printable_truncated(name, 200);

@@ -58,13 +58,13 @@ async fn receive(
         let limit = state.silence();
         let count = timeout(limit, from.read_u32()).await?? as usize;
         let frame = buffer.get_mut(..=count).ok_or(io::ErrorKind::InvalidData)?;
-        read_slowly(&mut from, frame, limit).await?;
+        read_with_progress(&mut from, frame, limit).await?;
         to.write_all(frame.strip_suffix(b"\n").ok_or(io::ErrorKind::InvalidData)?).await?;
     }
 }
 
 /// Fills `frame` in parts with a time `limit` each, because a slow network is not a silent one.
-pub(super) async fn read_slowly(
+pub(super) async fn read_with_progress(
     from: &mut (impl AsyncRead + Unpin),
     frame: &mut [u8],
     limit: Duration,

@@ -26,9 +26,11 @@ pub(crate) use self::session::{Break, Session};
 
 /// The number of tasks that run over one link.
 pub(crate) const TASKS_MAX: u32 = 1024;
-/// Each task can have a second stream that stops it, and a third that is just closing.
+/// A task can have three streams: its own, one that stops it, and that of its predecessor, which is
+/// still closing.
 const STREAMS_MAX: usize = 3 * TASKS_MAX as usize + 8;
-/// The shortest silence that breaks a link, and the silence until both sides have agreed on one.
+/// The least silence that can break a link, and the limit that holds until both sides have agreed
+/// on one.
 const SILENCE: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(60));
 
 pub(crate) type Stream = Compat<yamux::Stream>;
@@ -145,7 +147,7 @@ impl Link {
     pub(crate) fn ended(&self) -> impl Future<Output = End> + Send + use<> {
         let mut end = self.end.clone();
         async move {
-            let told = end.wait_for(Option::is_some).await.ok().and_then(|it| *it);
+            let told = end.wait_for(Option::is_some).await.ok().and_then(|end| *end);
             told.unwrap_or(End::Closed)
         }
     }
@@ -184,11 +186,13 @@ async fn multiplex(
 ) {
     let mut config = yamux::Config::default();
     config.set_max_num_streams(STREAMS_MAX).set_split_send_size(frames::BYTES_MAX);
-    // Each stream has a small window for certain, and all share this much more.
+    // Each stream is sure of a small receive window, and all streams share 16 MiB more.
     let window = STREAMS_MAX * yamux::DEFAULT_CREDIT as usize + (16 << 20);
     config.set_max_connection_receive_window(Some(window));
+
     let mut connection = yamux::Connection::new(connection.compat(), config, mode);
     let mut opener = None;
+
     poll_fn(|context| {
         loop {
             if opener.is_none()
@@ -196,6 +200,7 @@ async fn multiplex(
             {
                 opener = next;
             }
+
             if opener.is_some()
                 && let Poll::Ready(opened) = connection.poll_new_outbound(context)
             {
@@ -203,6 +208,7 @@ async fn multiplex(
                 let _ = opener.send(stream.compat());
                 continue;
             }
+
             match std::task::ready!(connection.poll_next_inbound(context)) {
                 Some(Ok(stream)) => drop(accepting.try_send(stream.compat())),
                 _ => break,

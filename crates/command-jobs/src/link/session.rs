@@ -18,21 +18,21 @@ use tokio::io::{
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::frames::{BYTES_MAX, HEARTBEAT_INTERVAL, read_slowly};
+use super::frames::{BYTES_MAX, HEARTBEAT_INTERVAL, read_with_progress};
 use super::{End, State};
 
 const HEADER_BYTES: usize = 24;
 /// The length that says that the link is closed, so that the other side waits for no further
 /// connection.
-const FAREWELL: u64 = u64::MAX;
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
-const DOUBT_TIME: Duration = HEARTBEAT_INTERVAL.saturating_mul(4);
+const CLOSE_MARK: u64 = u64::MAX;
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+const MISSED_HEARTBEATS_TIME: Duration = HEARTBEAT_INTERVAL.saturating_mul(4);
 /// The size of the frames that a side keeps before it stops sending.
 const KEPT_BYTES_MAX: usize = 32 << 20;
 /// A side that only receives confirms after this many frames.
 const FRAMES_PER_RECEIPT: u64 = 16;
 
-/// The lower end of a [`Link`](super::Link). Dropping it closes that.
+/// Carries the bytes of a [`Link`](super::Link). Dropping it closes the link.
 pub(crate) struct Session {
     outgoing: Outgoing,
     incoming: Incoming,
@@ -91,7 +91,7 @@ impl Session {
 
         let stuck = async {
             state.closed.cancelled().await;
-            sleep(FAREWELL_TIMEOUT).await;
+            sleep(CLOSE_TIMEOUT).await;
         };
         let carried = tokio::select! {
             biased;
@@ -116,10 +116,10 @@ impl Session {
         self.state.closed.cancelled().await;
     }
 
-    /// Returns a test for whether the other side has missed several heartbeats by then.
-    pub(crate) fn doubt(&self) -> impl Fn() -> bool + Send + Sync + use<> {
+    /// Returns a function that tells whether the other side has missed several heartbeats.
+    pub(crate) fn heartbeat_check(&self) -> impl Fn() -> bool + Send + Sync + use<> {
         let state = self.state.clone();
-        move || state.heard_at.lock().is_none_or(|time| clock::since(time) > DOUBT_TIME)
+        move || state.heard_at.lock().is_none_or(|time| clock::since(time) > MISSED_HEARTBEATS_TIME)
     }
 
     pub(crate) fn silence(&self) -> Duration {
@@ -156,7 +156,7 @@ impl Outgoing {
             };
         }
 
-        to.write_all(&self.frame(FAREWELL, &[], counts)).await?;
+        to.write_all(&self.frame(CLOSE_MARK, &[], counts)).await?;
         to.flush().await
     }
 
@@ -186,15 +186,16 @@ impl Incoming {
     ) -> io::Result<()> {
         let mut from = BufReader::with_capacity(2 * (HEADER_BYTES + BYTES_MAX), from);
         loop {
-            // After this side has closed the link, the sending half says farewell.
+            // This write fails once this side has closed the link. The sending half then tells the
+            // other side.
             let _ = self.plain.write_all_buf(&mut self.rest).await;
 
             let mut header = [0; HEADER_BYTES];
-            read_slowly(&mut from, &mut header, state.silence()).await?;
+            read_with_progress(&mut from, &mut header, state.silence()).await?;
             let [length, number, confirmed] =
                 std::array::from_fn(|at| u64::from_be_bytes(header.as_chunks().0[at]));
             let expected = counts.received.load(Ordering::Relaxed);
-            if length == FAREWELL {
+            if length == CLOSE_MARK {
                 return Ok(());
             }
             if length > BYTES_MAX as u64 || number > expected {
@@ -202,7 +203,7 @@ impl Incoming {
             }
 
             let mut payload = vec![0; length as usize];
-            read_slowly(&mut from, &mut payload, state.silence()).await?;
+            read_with_progress(&mut from, &mut payload, state.silence()).await?;
             *state.heard_at.lock() = Some(clock::now());
             state.is_cut.store(false, Ordering::Relaxed);
             counts.confirmed.fetch_max(confirmed, Ordering::Relaxed);

@@ -15,7 +15,7 @@ use althing_process::blocking;
 use serde::{Deserialize, Serialize};
 use walkdir::WalkDir;
 
-use super::wire::{self, CHUNK_BYTES, Sink, Source};
+use super::wire::{self, CHUNK_BYTES, WireReader, WireWriter};
 use crate::stored::Text;
 
 /// The start of the name of a folder with returned files that do not count yet.
@@ -66,19 +66,23 @@ pub(crate) fn is_staging(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(STAGING_PREFIX.as_bytes())
 }
 
-/// A folder must take its content, and be removable.
+/// Returns the permissions of a copy. Its owner must be able to fill a folder, and to remove it.
 pub(crate) const fn mode_of_copy(mode: u32, is_folder: bool) -> u32 {
     mode & 0o777 | if is_folder { 0o700 } else { 0 }
 }
 
 /// Sends the `roots`, which start at `folder`.
-pub(crate) async fn send(to: &mut impl Sink, folder: &Path, roots: &[Text]) -> Result<(), Fault> {
+pub(crate) async fn send(
+    to: &mut impl WireWriter,
+    folder: &Path,
+    roots: &[Text],
+) -> Result<(), Fault> {
     send_skipping(to, folder, roots, |_| false).await
 }
 
 /// Like [`send`]. `skips` gets each link to nothing in a folder, and says whether to go on.
 pub(crate) async fn send_skipping(
-    to: &mut impl Sink,
+    to: &mut impl WireWriter,
     folder: &Path,
     roots: &[Text],
     mut skips: impl FnMut(&Path) -> bool,
@@ -95,7 +99,7 @@ pub(crate) async fn send_skipping(
 
 /// Writes the sender's roots to these paths.
 pub(crate) async fn receive(
-    from: &mut impl Source,
+    from: &mut impl WireReader,
     roots: &[PathBuf],
     durability: Durability,
 ) -> Result<(), Fault> {
@@ -106,17 +110,19 @@ pub(crate) async fn receive(
             Message::Unreadable(reason) => return Err(Fault::Unreadable(reason)),
             Message::Data => return Err(Fault::Link),
         };
+
         let mut path = roots.get(entry.root).ok_or(Fault::Link)?.clone();
         for part in entry.below.as_path().components() {
             let Component::Normal(name) = part else { return Err(Fault::Link) };
             path.push(name);
         }
+
         receive_entry(from, path, entry, durability).await?;
     }
 }
 
 async fn send_root(
-    to: &mut impl Sink,
+    to: &mut impl WireWriter,
     folder: &Path,
     root: usize,
     name: &Path,
@@ -126,16 +132,19 @@ async fn send_root(
     let unreadable = |path: &Path, error: io::Error| {
         Fault::Unreadable(format!("{:?}: {error}", path.strip_prefix(folder).unwrap_or(path)))
     };
-    let is_wanted = |it: &walkdir::DirEntry| !is_staging(it.file_name());
+    let is_wanted = |entry: &walkdir::DirEntry| !is_staging(entry.file_name());
     let mut walk = WalkDir::new(&start).follow_links(true).into_iter().filter_entry(is_wanted);
+
     loop {
         let next;
         (next, walk) = blocking(move || (walk.next().map(open), walk)).await;
         let Some((path, opened)) = next else { return Ok(()) };
-        let is_absent = opened.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
+
+        let is_absent = opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
         if is_absent && path != start && path.is_symlink() && skips(&path) {
             continue;
         }
+
         let (file, found) = opened.map_err(|error| unreadable(&path, error))?;
         let entry = Entry {
             root,
@@ -145,6 +154,7 @@ async fn send_root(
             modified: found.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default(),
         };
         wire::send(to, Message::Entry(entry)).await?;
+
         let mut has_more = found.is_file();
         let opened = Arc::new((file, found));
         while has_more {
@@ -160,8 +170,8 @@ async fn send_root(
 fn open(entry: walkdir::Result<walkdir::DirEntry>) -> (PathBuf, io::Result<(File, Metadata)>) {
     match entry {
         Ok(entry) if entry.file_type().is_file() || entry.file_type().is_dir() => {
-            let opened =
-                File::open(entry.path()).and_then(|it| it.metadata().map(|found| (it, found)));
+            let opened = File::open(entry.path())
+                .and_then(|file| file.metadata().map(|found| (file, found)));
             (entry.into_path(), opened)
         }
         Ok(entry) => (entry.into_path(), Err(io::Error::other("it is no file and no folder"))),
@@ -181,14 +191,15 @@ fn read_chunk(file: &File, before: &Metadata) -> io::Result<Vec<u8>> {
     let mut chunk = Vec::with_capacity(CHUNK_BYTES);
     file.take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
     let now = file.metadata()?;
-    match now.len() == before.len() && now.modified()? == before.modified()? {
-        true => Ok(chunk),
-        false => Err(io::Error::other("it has changed while it was read")),
+    if now.len() == before.len() && now.modified()? == before.modified()? {
+        Ok(chunk)
+    } else {
+        Err(io::Error::other("it has changed while it was read"))
     }
 }
 
 async fn receive_entry(
-    from: &mut impl Source,
+    from: &mut impl WireReader,
     path: PathBuf,
     Entry { root, is_folder, mode, modified, .. }: Entry,
     durability: Durability,
@@ -196,6 +207,7 @@ async fn receive_entry(
     let unwritable = |error| Fault::Unwritable(root, error);
     let parent = path.parent().ok_or(Fault::Link)?.to_owned();
     let mut file = blocking(move || create(&path, is_folder)).await.map_err(unwritable)?;
+
     if !is_folder {
         while let Some(chunk) = receive_chunk(from).await? {
             file = blocking(move || file.write_all(&chunk).map(|()| file))
@@ -203,6 +215,7 @@ async fn receive_entry(
                 .map_err(unwritable)?;
         }
     }
+
     let finish = move || {
         // Some disks have no modes or times.
         let _ = file.set_permissions(Permissions::from_mode(mode_of_copy(mode, is_folder)));
@@ -217,9 +230,9 @@ async fn receive_entry(
     blocking(finish).await.map_err(unwritable)
 }
 
-async fn receive_chunk(from: &mut impl Source) -> Result<Option<Vec<u8>>, Fault> {
+async fn receive_chunk(from: &mut impl WireReader) -> Result<Option<Vec<u8>>, Fault> {
     match wire::receive_with(from).await? {
-        (Message::Data, chunk) => Ok(Some(chunk).filter(|it| !it.is_empty())),
+        (Message::Data, chunk) => Ok(Some(chunk).filter(|chunk| !chunk.is_empty())),
         (Message::Unreadable(reason), _) => Err(Fault::Unreadable(reason)),
         _ => Err(Fault::Link),
     }
@@ -230,7 +243,7 @@ fn create(path: &Path, is_folder: bool) -> io::Result<File> {
         return fs::create_dir_all(path).and_then(|()| File::open(path));
     }
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
-    // One root can lie inside another.
+    // The file can exist already, because one root can lie inside another.
     let _ = fs::remove_file(path);
     File::options().write(true).create_new(true).mode(0o600).open(path)
 }

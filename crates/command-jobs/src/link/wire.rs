@@ -11,18 +11,18 @@ pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum size of the JSON, and of the payload.
 const PART_BYTES_MAX: usize = 16 << 20;
 
-pub(crate) trait Source: AsyncRead + Send + Unpin {}
-impl<T: AsyncRead + Send + Unpin> Source for T {}
+pub(crate) trait WireReader: AsyncRead + Send + Unpin {}
+impl<T: AsyncRead + Send + Unpin> WireReader for T {}
 
-pub(crate) trait Sink: AsyncWrite + Send + Unpin {}
-impl<T: AsyncWrite + Send + Unpin> Sink for T {}
+pub(crate) trait WireWriter: AsyncWrite + Send + Unpin {}
+impl<T: AsyncWrite + Send + Unpin> WireWriter for T {}
 
-pub(crate) async fn send(to: &mut impl Sink, message: impl Serialize) -> io::Result<()> {
+pub(crate) async fn send(to: &mut impl WireWriter, message: impl Serialize) -> io::Result<()> {
     send_with(to, message, &[]).await
 }
 
 pub(crate) async fn send_with(
-    to: &mut impl Sink,
+    to: &mut impl WireWriter,
     message: impl Serialize,
     payload: &[u8],
 ) -> io::Result<()> {
@@ -32,12 +32,12 @@ pub(crate) async fn send_with(
     to.write_all(payload).await
 }
 
-pub(crate) async fn receive<T: DeserializeOwned>(from: &mut impl Source) -> io::Result<T> {
+pub(crate) async fn receive<T: DeserializeOwned>(from: &mut impl WireReader) -> io::Result<T> {
     Ok(receive_with(from).await?.0)
 }
 
 pub(crate) async fn receive_with<T: DeserializeOwned>(
-    from: &mut impl Source,
+    from: &mut impl WireReader,
 ) -> io::Result<(T, Vec<u8>)> {
     let lengths = [from.read_u32().await? as usize, from.read_u32().await? as usize];
     if lengths.iter().any(|length| *length > PART_BYTES_MAX) {

@@ -24,12 +24,13 @@ use super::cutter::{Cutter, Fill, Records};
 use super::window::Window;
 use crate::host::feed::{Feed, Part, read};
 use crate::inputs::{Inputs, STDIN, from_channel};
-use crate::protocol::Setback;
+use crate::protocol::AttemptError;
 use crate::stored::{Input, Text};
 use crate::{Invalid, Warn};
 
-/// Ctrl-C also ends the program that writes a stream. The run must learn of it before it takes the
-/// stream for whole, or its last block would differ from that of a second run.
+/// How long the end of a stream waits for a signal. Ctrl-C also ends the program that writes the
+/// stream, and the run must not take the cut stream for whole: its last block would differ from
+/// that of a second run.
 const SIGNAL_DELAY: Duration = Duration::from_millis(200);
 const HEADER_BYTES_MAX: usize = 16 << 20;
 const START_BYTES_MAX: usize = 64 << 10;
@@ -60,14 +61,14 @@ pub enum BlockSize {
 
 pub struct Blocks {
     splitting: Splitting,
-    sources: Vec<Arc<Source>>,
+    sources: Vec<Arc<InputData>>,
     pub(super) window: Window,
     /// The size for [`BlockSize::Count`]. A job keeps it, also if it continues on other machines.
     pub(super) share: OnceLock<u64>,
     large_record: Once,
 }
 
-struct Source {
+struct InputData {
     path: PathBuf,
     file: Arc<File>,
     header: OnceLock<Vec<u8>>,
@@ -80,7 +81,7 @@ struct Source {
 /// A file as the run has found it.
 struct Stamp {
     found: Metadata,
-    /// That of a disk is not in its metadata.
+    /// The metadata of a block device has no size, so it is stored apart.
     size: u64,
     tail: Vec<u8>,
 }
@@ -94,8 +95,9 @@ impl Blocks {
                 Invalid::new("--pipe reads one stream").hint("write --pipepart, or `cat FILES |`")
             );
         }
+
         let sources =
-            paths.into_iter().map(|path| Source::open(path, splitting.is_stream).map(Arc::new));
+            paths.into_iter().map(|path| InputData::open(path, splitting.is_stream).map(Arc::new));
         let sources = sources.collect::<Result<_, _>>()?;
         Ok(Self {
             splitting,
@@ -110,7 +112,7 @@ impl Blocks {
     /// record of the stream. It blocks until that has come.
     pub fn fingerprint(&self) -> Result<u32, Invalid> {
         let Splitting { records, size, header_lines, .. } = &self.splitting;
-        // A count of blocks depends on the machines.
+        // A count of blocks is left out, because it depends on the machines.
         let size = Some(size).filter(|size| !matches!(size, BlockSize::Count(_)));
         let mut checksum = crc32c(format!("{records:?} {size:?} {header_lines}").as_bytes());
 
@@ -130,7 +132,8 @@ impl Blocks {
         self.splitting.is_stream
     }
 
-    /// Keeps the blocks of a stream, except for the `finished` tasks. With `None`, it keeps none.
+    /// Starts to cut the data, and returns the inputs of the tasks. The blocks of a stream wait in
+    /// files, except those of `finished` tasks. With `None`, none is kept.
     pub(super) fn cut(self: Arc<Self>, finished: Option<HashSet<u64>>) -> Inputs {
         let (sender, receiver) =
             mpsc::channel(if self.is_stream() { BUFFERED_MAX.0 } else { BUFFERED_MAX.1 });
@@ -148,6 +151,7 @@ impl Blocks {
                         .blocking_send(Ok(vec![row]))
                         .map_err(|_| io::ErrorKind::BrokenPipe.into())
                 };
+
                 let cut = match &source.stamp {
                     Some(stamp) => self.cut_file(source, stamp, &emit),
                     None => self.cut_stream(source, finished.as_ref(), &emit),
@@ -158,36 +162,44 @@ impl Blocks {
                 }
             }
         });
+
         from_channel(receiver)
     }
 
     /// Returns the header and the block of a task.
-    pub(super) fn feed(&self, index: u64, input: &Input) -> Result<Feed<'static>, Setback> {
-        let gone =
-            || Setback::OfTask("its block is gone; repeat the command with --resume-failed".into());
+    pub(super) fn feed(&self, index: u64, input: &Input) -> Result<Feed<'static>, AttemptError> {
+        let gone = || {
+            AttemptError::OfTask(
+                "its block is gone; repeat the command with --resume-failed".into(),
+            )
+        };
         let (source, mut range) = self.find(input).ok_or_else(gone)?;
         let header = source.header.get().ok_or_else(gone)?.clone();
+
         let mut file = source.file.clone();
         if self.is_stream() {
             let (kept, size) = self.window.open(index).map_err(|_| gone())?;
             file = Arc::new(kept);
             range = 0..size;
         }
+
         let header = (!header.is_empty()).then_some(Some(Part::Bytes(header)));
         // The last step checks the file once more, before the command sees the end of its input.
         let steps = stream::iter(header.into_iter().chain([Some(Part::OfFile(file, range)), None]));
+
         let check = move |part| {
             let source = source.clone();
             blocking(move || {
-                let failed =
-                    |error| Setback::OfSubmitter(format!("cannot read {:?}: {error}", source.path));
+                let failed = |error| {
+                    AttemptError::OfSubmitter(format!("cannot read {:?}: {error}", source.path))
+                };
                 source.require_unchanged().map_err(failed).map(|()| part).transpose()
             })
         };
         Ok(steps.filter_map(check).boxed())
     }
 
-    fn find(&self, input: &Input) -> Option<(Arc<Source>, Range<u64>)> {
+    fn find(&self, input: &Input) -> Option<(Arc<InputData>, Range<u64>)> {
         let [path, range, _] = &input.first()?[..] else { return None };
         let source = self.sources.iter().find(|source| source.path == path.as_path())?;
         let (start, end) = str::from_utf8(&range.0).ok()?.split_once('-')?;
@@ -196,7 +208,7 @@ impl Blocks {
 
     fn cut_stream(
         &self,
-        source: &Source,
+        source: &InputData,
         finished: Option<&HashSet<u64>>,
         emit: Emit<'_>,
     ) -> io::Result<()> {
@@ -204,10 +216,12 @@ impl Blocks {
         let mut cutter = Cutter::new(start.chain(&*source.file));
         let mut compression = self.check_encoding(cutter.peek()?)?;
         let header = self.read_header(source, &mut cutter)?;
+
         let mut start = header.len() as u64;
         for index in 0.. {
             let is_wanted = finished.is_some_and(|finished| !finished.contains(&index));
             let file = is_wanted.then(|| self.window.create(index)).transpose()?;
+
             let mut checksum = crc32c(header);
             let mut size = 0;
             cutter.next_block(&self.splitting.records, self.fill(), |part| {
@@ -216,18 +230,22 @@ impl Blocks {
                 size += part.len() as u64;
                 Ok(())
             })?;
+
             if cutter.has_ended() {
                 std::thread::sleep(SIGNAL_DELAY);
             }
             if size == 0 {
                 break;
             }
-            // A command such as `cat` or `wc -c` gets the right result from any parts.
+
+            // This is only a warning, because a command such as `cat` or `wc -c` gets the right
+            // result from any parts.
             if let Some(fault) = compression.take() {
                 (self.splitting.warn)(&fault);
             }
             file.inspect(|_| self.window.add(index, size));
             emit(start..start + size, checksum)?;
+
             if cutter.has_ended() {
                 break;
             }
@@ -236,7 +254,7 @@ impl Blocks {
         Ok(())
     }
 
-    fn cut_file(&self, source: &Source, stamp: &Stamp, emit: Emit<'_>) -> io::Result<()> {
+    fn cut_file(&self, source: &InputData, stamp: &Stamp, emit: Emit<'_>) -> io::Result<()> {
         let records = &self.splitting.records;
         let from = |at: u64| {
             (&*source.file).seek(SeekFrom::Start(at)).map(|_| (&*source.file).take(stamp.size - at))
@@ -244,13 +262,14 @@ impl Blocks {
         let mut cutter = Cutter::new(from(0)?);
         let mut compression = self.check_encoding(cutter.peek()?)?;
         let header = self.read_header(source, &mut cutter)?;
+
         let identity = stamp.identity();
         let mut start = header.len() as u64;
         while start < stamp.size {
             let mut end = start;
             let mut fill = self.fill();
             if let Fill::Bytes(least) = fill
-                && !records.need_reading()
+                && !records.need_full_scan()
             {
                 let skipped =
                     least.saturating_sub(records.end.len() as u64 + 1).min(stamp.size - start);
@@ -258,16 +277,19 @@ impl Blocks {
                 fill = Fill::Bytes(least - skipped);
                 cutter = Cutter::new(from(end)?);
             }
+
             end += cutter.next_block(records, fill, |_| Ok(()))?;
             source.require_unchanged()?;
             if end == start {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
+
             match compression.take() {
                 Some(fault) if end < stamp.size => return Err(io::Error::other(fault)),
                 Some(fault) => (self.splitting.warn)(&fault),
                 None => {}
             }
+
             emit(start..end, crc32c(identity.as_bytes()))?;
             start = end;
         }
@@ -293,12 +315,13 @@ impl Blocks {
 
     fn read_header<'a>(
         &self,
-        source: &'a Source,
+        source: &'a InputData,
         cutter: &mut Cutter<impl Read>,
     ) -> io::Result<&'a [u8]> {
         let Splitting { records, header_lines, .. } = &self.splitting;
         let lines =
             Records { end: "\n".into(), start: Vec::new(), group: 1, is_csv: records.is_csv };
+
         let mut header = Vec::new();
         if *header_lines > 0 {
             cutter.next_block(&lines, Fill::Records(*header_lines), |part| {
@@ -307,6 +330,7 @@ impl Blocks {
                 is_whole.then_some(()).ok_or_else(|| io::Error::other("its header exceeds 16 MiB"))
             })?;
         }
+
         if header.last().is_some_and(|last| *last != b'\n') {
             return Err(io::Error::other(
                 "all of it is the header; its lines must end with LF or CR LF",
@@ -335,19 +359,22 @@ impl Blocks {
     }
 }
 
-impl Source {
+impl InputData {
     fn open(path: PathBuf, is_stream: bool) -> Result<Self, Invalid> {
-        let file = match path == std::path::Path::new(STDIN) {
-            true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
-            false => File::open(&path),
+        let file = if path == std::path::Path::new(STDIN) {
+            io::stdin().as_fd().try_clone_to_owned().map(File::from)
+        } else {
+            File::open(&path)
         };
         let file =
             file.map_err(|error| Invalid::new(format!("cannot read {path:?}")).cause(error))?;
+
         let stamp = (!is_stream).then(|| Stamp::of(&file)).transpose().map_err(|error| {
             Invalid::new(format!("--pipepart cannot read parts of {path:?}"))
                 .cause(error)
                 .hint("name a file with -a, or write --pipe")
         })?;
+
         Ok(Self {
             path,
             file: Arc::new(file),
@@ -374,7 +401,7 @@ impl Source {
         Ok(first)
     }
 
-    /// A log may grow meanwhile.
+    /// Fails if the file has changed. It may have grown, as a log does.
     fn require_unchanged(&self) -> io::Result<()> {
         let Some(Stamp { found, size, tail }) = &self.stamp else { return Ok(()) };
         let now = self.file.metadata()?;

@@ -27,14 +27,14 @@ pub(super) enum Fill {
 pub(super) struct Cutter<R> {
     source: R,
     buffer: Vec<u8>,
-    /// The start of what no block has yet.
+    /// The position in the buffer of the first byte that no block has yet.
     at: usize,
     has_ended: bool,
 }
 
 impl Records {
     /// Returns whether the end of a record depends on all that comes before it.
-    pub(super) const fn need_reading(&self) -> bool {
+    pub(super) const fn need_full_scan(&self) -> bool {
         self.group > 1 || self.is_csv
     }
 }
@@ -63,6 +63,7 @@ impl<R: Read> Cutter<R> {
         let separator = [&records.end[..], &records.start].concat();
         let mut search =
             Search { records, separator, fill, size: 0, count: 0, place: Place::ColumnStart };
+
         loop {
             let unread = &self.buffer[self.at..];
             let (length, is_full) = search.advance(unread);
@@ -70,6 +71,7 @@ impl<R: Read> Cutter<R> {
             sink(&unread[..length])?;
             self.at += length;
             search.size += length as u64;
+
             if is_full || self.has_ended {
                 return Ok(search.size);
             }
@@ -130,9 +132,11 @@ impl Search<'_> {
             _ => 0,
         };
         let skipped = skipped.min(bytes.len() as u64) as usize;
+
         let after = |place, part: &[u8]| {
             if *is_csv { part.iter().fold(place, Place::after) } else { place }
         };
+
         let mut passed = 0;
         for found in memmem::find_iter(&bytes[skipped..], &self.separator).map(|at| skipped + at) {
             let cut = found + end.len();
@@ -148,9 +152,11 @@ impl Search<'_> {
                     return (cut, true);
                 }
             }
+
             passed = found + self.separator.len();
             self.place = after(self.place, &bytes[cut..passed]);
         }
+
         // The last bytes can be the start of a separator.
         let certain =
             bytes.len().saturating_sub(self.separator.len().saturating_sub(1)).max(passed);

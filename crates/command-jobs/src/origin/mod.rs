@@ -39,7 +39,7 @@ use crate::indices::Indices;
 use crate::inputs::Inputs;
 use crate::link::tree::is_staging;
 use crate::pattern::Pattern;
-use crate::protocol::{Order, Plan, Setback};
+use crate::protocol::{AttemptError, Order, Plan};
 use crate::sent::base::Base;
 use crate::sent::with_cause;
 use crate::stored::{CommandJob, Description, FinishedCommand, Output, Parameters, Text};
@@ -71,7 +71,7 @@ pub struct Earlier {
 }
 
 impl Earlier {
-    /// Returns what a new job knows whose first `tasks` do not run.
+    /// Returns the state of a job whose first `tasks` count as finished, and need no blocks.
     pub fn skipping(tasks: u64) -> Self {
         Self { finished: (0..tasks).collect(), ..Self::default() }
     }
@@ -113,6 +113,7 @@ impl Origin {
         if let Some((blocks, bytes @ 1..)) = self.blocks.as_ref().zip(block_bytes) {
             blocks.share.get_or_init(|| bytes);
         }
+
         let mut changed = Vec::new();
         let mut results = job.results_so_far();
         while let Some(task) = results.try_next().await? {
@@ -139,7 +140,8 @@ impl Origin {
                 None => {}
             }
         }
-        // A job changes a folder itself, if one task gets it and another returns into it.
+
+        // A folder does not count as changed if one task gets it and another returns files into it.
         changed.retain(|(index, paths)| {
             !paths.iter().any(|path| self.returns.others_return_into(path.as_path(), *index))
         });
@@ -167,7 +169,7 @@ impl Origin {
             path.iter().any(is_staging)
                 || path
                     .ancestors()
-                    .any(|it| earlier.created.contains(it.as_os_str().as_encoded_bytes()))
+                    .any(|folder| earlier.created.contains(folder.as_os_str().as_encoded_bytes()))
         };
         let has_returns = self.rules.has_returns();
         move |row| has_returns && row.iter().any(&is_product)
@@ -175,7 +177,7 @@ impl Origin {
 
     /// Starts to cut the blocks, if the job has any. Without `earlier`, no task will read them.
     pub fn cut_blocks(&self, earlier: Option<Earlier>) -> Option<Inputs> {
-        Some(self.blocks.clone()?.cut(earlier.map(|it| it.finished)))
+        Some(self.blocks.clone()?.cut(earlier.map(|earlier| earlier.finished)))
     }
 
     pub fn block_bytes(&self) -> Option<u64> {
@@ -194,9 +196,12 @@ impl Origin {
     /// [Settles](Self::settle) each task that finishes in this run, until the job has stopped.
     #[compile_once]
     pub async fn settle_all(self: &Arc<Self>, job: &CommandJob, id: u32) -> Result<(), Error> {
-        if !self.rules.has_returns() && !self.blocks.as_ref().is_some_and(|it| it.is_stream()) {
+        if !self.rules.has_returns()
+            && !self.blocks.as_ref().is_some_and(|blocks| blocks.is_stream())
+        {
             return Ok(());
         }
+
         let mut results = job.results();
         while let Some(task) = results.try_next().await? {
             // The line can lack the input of an earlier task, whose files then do not matter.
@@ -221,6 +226,7 @@ impl Origin {
         let Some(output) = task.output.as_ref().filter(|_| !paths.is_empty()) else {
             return Ok(());
         };
+
         let attempt = Attempt { job: id, index: task.index, token: output.token };
         let origin = self.clone();
         blocking(move || origin.returns.publish(attempt, &paths)).await
@@ -229,7 +235,7 @@ impl Origin {
     /// Resolves when this machine cannot go on with the job.
     pub async fn failed(&self) -> Error {
         let mut failure = self.failure.subscribe();
-        let reason = failure.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        let reason = failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
         Error::new(ErrorKind::Aborted, reason.unwrap_or_default()).with_hint(CONTINUE_HINT)
     }
 
@@ -253,10 +259,10 @@ impl Origin {
                 bases.push(read.map_err(|error| format!("--basefile: {}", with_cause(&error)))?);
             }
 
-            match Some(blocking(move || files.common_stamp()).await) == plan.parameters.common_stamp
-            {
-                true => Ok(bases),
-                false => Err("a --basefile has changed during the run".to_owned()),
+            if Some(blocking(move || files.common_stamp()).await) == plan.parameters.common_stamp {
+                Ok(bases)
+            } else {
+                Err("a --basefile has changed during the run".to_owned())
             }
         };
         self.bases.get_or_try_init(|| read).await.map(Vec::as_slice)
@@ -270,10 +276,19 @@ impl Origin {
     }
 
     /// Adds its paths to an order, and returns its block.
-    pub(crate) fn equip(&self, order: &mut Order) -> Result<Option<Feed<'static>>, Setback> {
-        let feed = self.blocks.as_ref().map(|it| it.feed(order.index, &order.input)).transpose()?;
+    pub(crate) fn complete_order(
+        &self,
+        order: &mut Order,
+    ) -> Result<Option<Feed<'static>>, AttemptError> {
+        let feed = self
+            .blocks
+            .as_ref()
+            .map(|blocks| blocks.feed(order.index, &order.input))
+            .transpose()?;
         let paths = self.rules.apply(&mut order.input, order.index);
-        let [transfers, returns] = paths.map_err(|it| Setback::OfTask(it.to_line()))?;
+        let [transfers, returns] =
+            paths.map_err(|invalid| AttemptError::OfTask(invalid.to_line()))?;
+
         order.transfers = transfers;
         (order.returns, order.patterns) = Pattern::separate(returns);
         Ok(feed)
@@ -292,7 +307,8 @@ impl Origin {
         let then = output.transfers_stamp;
         let new_paths = output.new_paths.clone();
         let compare = move || {
-            // People delete what is converted, to make room.
+            // An input that is gone is no change: people delete what they have converted, to make
+            // room.
             if !transfers.iter().all(|path| path.as_path().exists()) {
                 return None;
             }

@@ -23,6 +23,7 @@ impl Rules {
         let Some(files) = &description.files else {
             return Ok(Self { start, labels: <_>::default() });
         };
+
         let syntax = description.label_syntax();
         let label = |text: &Text| match Label::new(&text.0, &syntax)? {
             label if label.has_slot() => {
@@ -33,22 +34,26 @@ impl Rules {
             }
             label => Ok(label),
         };
+
         let labels = |texts: &[Text]| texts.iter().map(label).collect::<Result<Vec<_>, _>>();
         let returns = labels(&files.returns)?.into_iter().map(Label::with_wildcards).collect();
         let rules = Self { start, labels: [labels(&files.transfers)?, returns] };
+
         for common in &files.common {
             let path = common.as_path();
             let folder = rules.relative(&common.0)?;
-            let mut returns = files.returns.iter().filter_map(|it| rules.normalize(&it.0).ok());
-            let is_inside = |it: &Path| {
-                it.starts_with(folder.as_path()) || folder.0 == b"." && !it.starts_with("..")
+            let mut returns = files.returns.iter().filter_map(|path| rules.normalize(&path.0).ok());
+            let is_inside = |returned: &Path| {
+                returned.starts_with(folder.as_path())
+                    || folder.0 == b"." && !returned.starts_with("..")
             };
-            if returns.any(|it| is_inside(it.as_path())) {
+            if returns.any(|returned| is_inside(returned.as_path())) {
                 return Err(Invalid::new(format!(
                     "a returned file would change the --basefile {path:?}"
                 ))
                 .hint("return it elsewhere, or write --send with --exclude"));
             }
+
             path.metadata()
                 .map_err(|error| Invalid::new(format!("cannot read {path:?}")).cause(error))?;
         }
@@ -64,16 +69,20 @@ impl Rules {
         if self.labels.iter().all(Vec::is_empty) {
             return Ok(<_>::default());
         }
+
         self.relocate(input, index)?;
         let [transfers, returns] = self.fill(input, index).map(|paths| {
             let mut paths =
-                paths.iter().map(|it| self.relative(it)).collect::<Result<Vec<_>, _>>()?;
+                paths.iter().map(|path| self.relative(path)).collect::<Result<Vec<_>, _>>()?;
             paths.sort_by(|left, right| left.as_path().cmp(right.as_path()));
             paths.dedup();
             Ok::<_, Invalid>(paths)
         });
+
         let returns = returns?;
-        if let Some(path) = returns.iter().map(Text::as_path).find(|it| it.file_name().is_none()) {
+        if let Some(path) =
+            returns.iter().map(Text::as_path).find(|path| path.file_name().is_none())
+        {
             return Err(Invalid::new(format!("{path:?} cannot return"))
                 .hint("name a file, or a folder below it"));
         }
@@ -84,11 +93,13 @@ impl Rules {
     pub(super) fn normalize(&self, path: &[u8]) -> Result<Text, Invalid> {
         let path = Text(path.into());
         let path = path.as_path();
+
         let mut whole = if path.is_absolute() { PathBuf::new() } else { self.start.clone() };
         let mut has_name = false;
         for part in path.components() {
             match part {
-                // What is above a link is not above its name.
+                // If the name before `..` is a symbolic link, the path does not lead to the folder
+                // that has the link.
                 Component::ParentDir if has_name => {
                     return Err(Invalid::new(format!("{path:?} has `..` in its middle"))
                         .hint("pass the path that `realpath --relative-to=.` prints"));
@@ -99,6 +110,7 @@ impl Rules {
             }
             has_name |= matches!(part, Component::Normal(_));
         }
+
         Ok(relative_path(&whole, &self.start))
     }
 
@@ -110,18 +122,23 @@ impl Rules {
         }
     }
 
-    /// Makes the values relative from which the paths of a task start. Others stay as they are.
+    /// Makes those absolute values relative with which a transferred or returned path begins.
+    /// Others stay as they are.
     fn relocate(&self, input: &mut Input, index: u64) -> Result<(), Invalid> {
         let is_absolute = |value: &&mut Text| value.0.starts_with(b"/");
-        // Each gets a first folder by which its paths show.
+        // Each absolute value gets a numbered first folder, which shows in the paths that begin
+        // with it.
         let mut marked = input.clone();
         for (number, value) in marked.iter_mut().flatten().filter(is_absolute).enumerate() {
             value.0.splice(..0, format!("/\0{number}").into_bytes());
         }
+
         let paths = self.fill(&marked, index).concat();
-        let firsts =
-            paths.iter().filter_map(|it| it.strip_prefix(b"/\0")?.split(|it| *it == b'/').next());
+        let firsts = paths
+            .iter()
+            .filter_map(|path| path.strip_prefix(b"/\0")?.split(|byte| *byte == b'/').next());
         let firsts = std::collections::HashSet::<_>::from_iter(firsts);
+
         for (number, value) in input.iter_mut().flatten().filter(is_absolute).enumerate() {
             if firsts.contains(number.to_string().as_bytes()) {
                 let relative = self.normalize(&value.0)?.0;
@@ -139,7 +156,7 @@ impl Rules {
         let values = Values::new(&rows, index + 1, 1);
         self.labels
             .each_ref()
-            .map(|labels| labels.iter().flat_map(|it| it.fill_each(values)).collect())
+            .map(|labels| labels.iter().flat_map(|label| label.fill_each(values)).collect())
     }
 }
 
@@ -154,12 +171,13 @@ impl Files {
         words.flat_map(str::split_whitespace).map(Path::new).find(|word| {
             word.is_relative()
                 && word.is_file()
-                && !given().any(|it| bare(word).starts_with(bare(it.as_path())))
+                && !given().any(|given| bare(word).starts_with(bare(given.as_path())))
         })
     }
 }
 
-/// Only the user knows which words of the command mean the path, and from which folder.
+/// Refuses an absolute path. Only the user knows which words of the command mean it, so the error
+/// says what to write.
 fn absolute(path: &Path, start: &Path) -> Invalid {
     let relative = relative_path(path, start);
     Invalid::new(format!("{path:?} is absolute, and each task runs in a folder of its own"))

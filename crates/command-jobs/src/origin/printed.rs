@@ -26,8 +26,8 @@ use crate::spool::Spool;
 use crate::stored::{FinishedCommand, Input, Printed};
 
 const CHUNK_BYTES: u64 = 1 << 20;
-/// The attribute has the offset, size and checksum of the start of the output. Without those it
-/// would outlast the content, which `>` replaces.
+/// The name of the attribute. Its value has the offset, size and checksum of the start of the
+/// output, because the attribute itself survives when `>` replaces the content.
 const MARK: &str = "user.althing.unfinished";
 const MARKED_BYTES_MAX: u64 = 4096;
 

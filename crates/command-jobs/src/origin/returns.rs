@@ -20,8 +20,8 @@ use super::{CONTINUE_HINT, Versions};
 use crate::host::feed;
 use crate::indices::Indices;
 use crate::link::tree::{self, Durability, Fault, STAGING_PREFIX};
-use crate::link::wire::Source;
-use crate::protocol::Setback;
+use crate::link::wire::WireReader;
+use crate::protocol::AttemptError;
 use crate::scratch;
 use crate::stored::Text;
 
@@ -86,7 +86,7 @@ impl Returns {
         let folder = folder.strip_prefix(".").unwrap_or(folder);
         let owners = self.owners.lock();
         let mut inside =
-            owners.range(folder.to_owned()..).take_while(|it| it.0.starts_with(folder));
+            owners.range(folder.to_owned()..).take_while(|owned| owned.0.starts_with(folder));
         inside.any(|(_, owner)| *owner != index)
     }
 
@@ -95,19 +95,21 @@ impl Returns {
         &self,
         attempt: Attempt,
         paths: Vec<Text>,
-        from: &mut impl Source,
-    ) -> Result<Option<Staged>, Setback> {
+        from: &mut impl WireReader,
+    ) -> Result<Option<Staged>, AttemptError> {
         let index = attempt.index;
         let places = self.places(attempt, &paths);
         let mut staged = Staged { places, new_paths: Vec::new() };
+
         match tree::receive(from, &staged.places, Durability::Synced).await {
             Ok(()) => {}
-            Err(Fault::Link) => return Err(Setback::Lost),
+            Err(Fault::Link) => return Err(AttemptError::Lost),
             Err(Fault::Unreadable(_)) => return Ok(None),
             Err(Fault::Unwritable(at, error)) => {
                 return Err(unwritable(paths[at].as_path(), &error));
             }
         }
+
         let owners = self.owners.clone();
         let check = move || {
             for (at, path) in paths.iter().map(Text::as_path).enumerate() {
@@ -141,6 +143,7 @@ impl Returns {
         if progress.published.contains(&attempt.index) {
             return Ok(());
         }
+
         for (place, path) in self.places(attempt, paths).iter().zip(paths.iter().map(Text::as_path))
         {
             let failed = |error| {
@@ -154,6 +157,7 @@ impl Returns {
                 progress.missing.get_or_insert_with(|| (path.to_owned(), 0)).1 += 1;
             }
         }
+
         progress.published.insert(attempt.index);
         Ok(())
     }
@@ -163,6 +167,7 @@ impl Returns {
     pub(super) fn finish(&self) -> Result<(), Error> {
         let folders = self.folders.lock().clone();
         folders.iter().for_each(|folder| scratch::remove(folder));
+
         let Some((path, count)) = self.progress.lock().missing.take() else { return Ok(()) };
         let message = format!(
             "the tasks have run, but {count} of their returned paths are gone, such as {path:?}"
@@ -223,6 +228,7 @@ fn claim(
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
+
         let owner =
             if is_folder { index } else { *owners.lock().entry(target.clone()).or_insert(index) };
         if owner != index {
@@ -235,21 +241,24 @@ fn claim(
     Ok(())
 }
 
-/// A folder that exists keeps its other files.
+/// Moves a staged file or folder to `path`. A folder that exists there keeps its other files.
 fn merge(place: &Path, path: &Path) -> io::Result<()> {
     if is_untouched(place, path).unwrap_or(false) {
         return fs::remove_file(place);
     }
+
     if is_edited_since(path, place) {
         tracing::warn!("{path:?} was changed after its task, and stays without the task's result");
         return fs::remove_file(place);
     }
+
     if !path.is_dir() {
         match fs::rename(place, path) {
             Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {}
             renamed => return renamed,
         }
     }
+
     if !place.is_dir() {
         let copy =
             tempfile::NamedTempFile::with_prefix_in(STAGING_PREFIX, path.with_file_name("."))?;
@@ -260,6 +269,7 @@ fn merge(place: &Path, path: &Path) -> io::Result<()> {
         copy.persist(path)?;
         return fs::remove_file(place);
     }
+
     fs::create_dir_all(path)?;
     for entry in Vec::from_iter(place.read_dir()?) {
         let entry = entry?;
@@ -268,13 +278,17 @@ fn merge(place: &Path, path: &Path) -> io::Result<()> {
     fs::remove_dir(place)
 }
 
-/// A file that returns as it went stays as it is here, where it can be a link.
+/// Returns whether the staged file equals the one at `path`. That one then stays, because it can be
+/// a link.
 fn is_untouched(place: &Path, path: &Path) -> io::Result<bool> {
-    let stamp = |it: fs::Metadata| (it.is_file(), it.len(), it.modified().ok(), it.permissions());
+    let stamp = |found: fs::Metadata| {
+        (found.is_file(), found.len(), found.modified().ok(), found.permissions())
+    };
     let (true, size, ..) = stamp(place.metadata()?) else { return Ok(false) };
     if stamp(place.metadata()?) != stamp(path.metadata()?) {
         return Ok(false);
     }
+
     let returned = File::open(place)?;
     let present = File::open(path)?;
     feed::chunks(0..size).try_fold(true, |is_same, chunk| {
@@ -282,14 +296,14 @@ fn is_untouched(place: &Path, path: &Path) -> io::Result<bool> {
     })
 }
 
-/// Without room or rights, each further task would run in vain.
-fn unwritable(path: &Path, error: &io::Error) -> Setback {
+/// Blames a full or read-only disk on the submitter, because each further task would run in vain.
+fn unwritable(path: &Path, error: &io::Error) -> AttemptError {
     let reason = format!("cannot return {path:?}: {error}");
     match error.kind() {
         io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::PermissionDenied => {
-            Setback::OfSubmitter(reason)
+            AttemptError::OfSubmitter(reason)
         }
-        _ if scratch::is_full(error) => Setback::OfSubmitter(reason),
-        _ => Setback::OfTask(reason),
+        _ if scratch::is_full(error) => AttemptError::OfSubmitter(reason),
+        _ => AttemptError::OfTask(reason),
     }
 }

@@ -47,17 +47,20 @@ impl Versions {
         for (path, place) in returns.iter().zip(places) {
             for (path, staged) in walk(place, plain(path)) {
                 let sent = self.files.get(&path).copied();
-                if sent.is_some_and(|it| it != version(&path) || is_edited_since(&path, &staged)) {
+                if sent
+                    .is_some_and(|sent| sent != version(&path) || is_edited_since(&path, &staged))
+                {
                     return Err(path);
                 }
                 returned.insert(path, version(&staged));
             }
         }
+
         self.files.append(&mut returned);
         let created = Vec::from_iter(new_paths.iter().filter_map(|at| returns.get(*at)));
         self.files.retain(|path, _| {
             self.roots.iter().any(|root| path.starts_with(root))
-                && !created.iter().any(|it| path.starts_with(plain(it)))
+                && !created.iter().any(|created| path.starts_with(plain(created)))
         });
         Ok(self.stamp())
     }
@@ -71,18 +74,20 @@ impl Versions {
 /// Returns whether somebody has written to `path` since the file `staged` has arrived beside it.
 pub(super) fn is_edited_since(path: &Path, staged: &Path) -> bool {
     let (Ok(present), Ok(staged)) = (path.metadata(), staged.metadata()) else { return false };
-    // The first time can be set to any value, and the second also changes without a write.
+    // Both times must be later: a program can set the mtime to any value, and the ctime also
+    // changes without a write.
     let times = [(present.mtime(), present.mtime_nsec()), (present.ctime(), present.ctime_nsec())];
-    present.is_file() && times.iter().all(|it| *it > (staged.ctime(), staged.ctime_nsec()))
+    present.is_file() && times.iter().all(|time| *time > (staged.ctime(), staged.ctime_nsec()))
 }
 
 fn version(path: &Path) -> Version {
-    path.metadata().ok().map(|it| (it.len(), it.mtime(), it.mtime_nsec()))
+    path.metadata().ok().map(|found| (found.len(), found.mtime(), found.mtime_nsec()))
 }
 
 /// Returns each file in `place` with the path that it would have below `name`, and with its own.
 fn walk(place: &Path, name: &Path) -> impl Iterator<Item = (PathBuf, PathBuf)> {
-    let counts = |it: &DirEntry| it.file_name() != PYTHON_CACHE && !is_staging(it.file_name());
+    let counts =
+        |entry: &DirEntry| entry.file_name() != PYTHON_CACHE && !is_staging(entry.file_name());
     let entries = WalkDir::new(place).follow_links(true).into_iter().filter_entry(counts);
     entries.flatten().filter(|entry| entry.file_type().is_file()).map(move |file| {
         let path = name.iter().chain(file.path().iter().skip(place.iter().count())).collect();

@@ -9,7 +9,8 @@ use tokio::sync::watch;
 use crate::scratch::waiting_bytes_max;
 use crate::spool::Spool;
 
-/// A stream of this size is always stored, so that counts and messages never make a job start over.
+/// A stream up to this size is always stored, so that a job that prints only counts or messages
+/// never starts over.
 const SMALL_BYTES: u64 = 4 << 10;
 /// The number of streams that may wait for the printer before further tasks do.
 const WAITING_MAX: usize = 128;

@@ -57,11 +57,13 @@ impl Allocation {
             command
                 .arg(format!("--wrap={}", HOLDER.replace("STEP_NAME", STEP_NAME)))
                 .process_group(0);
+
             let mut guard = command
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped())
                 .stderr(Stdio::null())
                 .spawn()?;
+
             let mut said = BufReader::new(guard.stdout.take().expect("it is a pipe").take(4096));
             let mut text = String::new();
             if said.read_line(&mut text).await? > 1 {
@@ -70,13 +72,14 @@ impl Allocation {
             said.read_to_string(&mut text).await?;
             Err(std::io::Error::other(text.trim().replace('\n', "; ")))
         };
+
         let submitted =
             timeout(ANSWER_TIMEOUT, submit).await.or(Err("`sbatch` does not answer"))?;
         submitted.map_err(|error| error.to_string())
     }
 
     pub(super) async fn cancel(mut self) {
-        // The wait closes the guard's input.
+        // Waiting for the guard closes its input, upon which it cancels the job.
         let _ = timeout(CANCEL_TIMEOUT, self.guard.wait()).await;
     }
 }

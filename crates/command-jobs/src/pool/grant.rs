@@ -2,7 +2,7 @@
 
 use regex_lite::Regex;
 
-/// What some nodes have each.
+/// What a job has on each of some nodes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Grant {
     /// Their names in Slurm's short form, as in `n[1-2]`.
@@ -14,7 +14,8 @@ pub(super) struct Grant {
     pub(super) devices: Vec<String>,
 }
 
-/// The listing of an array or of a heterogeneous job has other jobs too.
+/// Returns the grants of `job`. The listing of an array or of a heterogeneous job has other jobs
+/// too.
 pub(super) fn read(listing: &str, job: &str) -> Vec<Grant> {
     let title = format!("JobId={job} ");
     let record = listing.lines().skip_while(|line| !line.starts_with(&title)).skip(1);
@@ -25,7 +26,7 @@ fn read_line(line: &str) -> Option<Grant> {
     let field = |name| line.split_whitespace().find_map(|field| field.strip_prefix(name));
     let nodes = field("Nodes=")?.to_owned();
     let cores = field("CPU_IDs=")?.split(',').map(count_range).sum::<Option<u32>>()?;
-    let mebibytes = field("Mem=").and_then(|it| it.parse().ok()).unwrap_or(0);
+    let mebibytes = field("Mem=").and_then(|size| size.parse().ok()).unwrap_or(0);
 
     let device = Regex::new(r"([^,()]+:\d+)\(IDX:").expect("it is valid");
     let devices = device.captures_iter(field("GRES=").unwrap_or_default());

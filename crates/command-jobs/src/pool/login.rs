@@ -17,7 +17,8 @@ const SSH_OPTIONS: [&str; 5] = [
     "-oRemoteCommand=none",
     // This ends `ssh` if both this process and the network are gone.
     "-oServerAliveInterval=30",
-    // A master would take the user's other sessions with it. One that exists is still used.
+    // A new master connection would end the user's other sessions when it ends. An existing one is
+    // still used.
     "-oControlMaster=no",
 ];
 
@@ -51,7 +52,7 @@ impl Logins {
     /// Adds the hosts between commas or on lines.
     pub fn add_list(&mut self, list: &str) -> Result<(), Invalid> {
         let mut entries =
-            list.split([',', '\n']).map(str::trim).filter(|it| !it.is_empty()).peekable();
+            list.split([',', '\n']).map(str::trim).filter(|entry| !entry.is_empty()).peekable();
         entries.peek().ok_or_else(|| Invalid::new("-S names no host"))?;
         entries.try_for_each(|entry| {
             if entry == ".." { self.add_file(Path::new(entry)) } else { self.add(entry) }
@@ -63,20 +64,25 @@ impl Logins {
         let usual = std::env::home_dir().unwrap_or_default().join(".parallel/sshloginfile");
         let path = if path == ".." { &usual } else { path };
         let unreadable = |error| Invalid::new(format!("cannot read {path:?}")).cause(error);
-        let file: Box<dyn Read> = match path == crate::inputs::STDIN {
-            true => Box::new(io::stdin()),
-            false => Box::new(File::open(path).map_err(unreadable)?),
+        let file: Box<dyn Read> = if path == crate::inputs::STDIN {
+            Box::new(io::stdin())
+        } else {
+            Box::new(File::open(path).map_err(unreadable)?)
         };
+
         let mut is_empty = true;
         for (index, line) in Records::new(file, Separator::Line).enumerate() {
             let line = String::from_utf8_lossy(&line.map_err(unreadable)?).into_owned();
-            let entries = line.split('#').take(1).flat_map(|it| it.split(',')).map(str::trim);
+            let entries =
+                line.split('#').take(1).flat_map(|entries| entries.split(',')).map(str::trim);
             for entry in entries.filter(|entry| !entry.is_empty()) {
-                self.add(entry)
-                    .map_err(|it| it.cause(format!("it is in line {} of {path:?}", index + 1)))?;
+                self.add(entry).map_err(|invalid| {
+                    invalid.cause(format!("it is in line {} of {path:?}", index + 1))
+                })?;
                 is_empty = false;
             }
         }
+
         if is_empty { Err(Invalid::new(format!("{path:?} names no host"))) } else { Ok(()) }
     }
 
@@ -90,28 +96,33 @@ impl Logins {
                 "write [CORES/][USER@]HOST[:PORT], with commas between hosts; `:` is this machine",
             )
         };
+
         let counted =
             entry.split_once('/').and_then(|(count, rest)| Some((count.parse().ok()?, rest)));
         let cores = counted.map(|(count, _)| NonZero::get(count));
         let mut words =
             shlex::split(counted.map_or(entry, |(_, rest)| rest)).ok_or_else(invalid)?;
         let target = words.pop().ok_or_else(invalid)?;
+
         if target == ":" && words.is_empty() {
             self.own = Some(cores);
             return Ok(());
         }
+
         let (host, port) = split_port(&target).ok_or_else(invalid)?;
         let mut command = if words.is_empty() { self.ssh.clone() } else { words.clone() };
         let is_ssh = |word: &String| Path::new(word).ends_with("ssh");
         if !words.first().is_none_or(is_ssh) {
             return Err(invalid());
         }
+
         if is_ssh(&command[0]) {
             command.extend(SSH_OPTIONS.map(String::from));
         }
         command.extend(
             port.map(|port| format!("-p{port}")).into_iter().chain([host, "sh".to_owned()]),
         );
+
         if self.remote.iter().all(|known| known.command != command) {
             let is_taken = self.remote.iter().any(|known| known.name == target);
             let name =
@@ -131,10 +142,11 @@ fn split_port(target: &str) -> Option<(String, Option<u16>)> {
         }
         _ => (place, None),
     };
-    let host = host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host);
+
+    let host = host.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(host);
     let is_plain = |text: &str, signs: &str| {
         !text.starts_with(['-', '@'])
-            && text.chars().all(|it| it.is_alphanumeric() || signs.contains(it))
+            && text.chars().all(|letter| letter.is_alphanumeric() || signs.contains(letter))
     };
     (is_plain(user, "._-+@") && is_plain(host, "._-+:%") && !host.is_empty())
         .then(|| (format!("{user}{host}"), port))

@@ -37,14 +37,14 @@ pub use self::sbatch::Sbatch;
 pub(crate) use self::shell::Agent;
 use self::shell::{Connection, Shell};
 use self::work::Commands;
-pub(crate) use self::work::{Briefed, Briefing, Work};
+pub(crate) use self::work::{Preparation, PreparedMachine, Work};
 use crate::link::{End, Link, Mode};
 pub use crate::machine_states::Seats;
 use crate::machine_states::State;
-use crate::protocol::{Ready, Setback};
+use crate::protocol::{AttemptError, Ready};
 use crate::resources::{Resources, SlotCount};
 use crate::sent::Address;
-use crate::worker::{Assignment, Contact, Member, Submitter};
+use crate::worker::{Assignment, Contact, MachineWorker, Submitter};
 use crate::{Invalid, Warn};
 
 /// The first and the longest pause before a machine is tried again.
@@ -101,7 +101,7 @@ impl Sources {
     ) -> Result<(), Invalid> {
         if let Some(job) = slurm::own_job().filter(|_| options.is_none()) {
             let unknown = Invalid::new("cannot list the nodes of this Slurm allocation");
-            self.logins.extend(slurm::nodes_of(&job).await.map_err(|it| unknown.cause(it))?);
+            self.logins.extend(slurm::nodes_of(&job).await.map_err(|error| unknown.cause(error))?);
         } else {
             self.sbatch = Some(Sbatch::new(options.unwrap_or_default(), needs, limits)?);
         }
@@ -182,34 +182,38 @@ impl<'a> Pool<'a> {
         if self.status.phase.has_stopped() {
             return Ok(());
         }
+
         let stopping = async {
             stop.await;
             self.stop.cancel();
             Ok(())
         };
-        tokio::try_join!(self.employ_all(sources), stopping).map(drop)
+        tokio::try_join!(self.run_machines(sources), stopping).map(drop)
     }
 
     /// Returns a box, so that no caller compiles it again. `compile_once` needs a `Send` future.
-    fn employ_all<'f>(&'f self, sources: &'f Sources) -> LocalBoxFuture<'f, Result<(), Error>> {
-        let logins =
-            try_join_all(sources.logins.iter().map(|login| Box::pin(self.keep_employed(login))));
+    fn run_machines<'f>(&'f self, sources: &'f Sources) -> LocalBoxFuture<'f, Result<(), Error>> {
+        let logins = try_join_all(
+            sources.logins.iter().map(|login| Box::pin(self.keep_machine_working(login))),
+        );
         let sbatch =
             try_join_all(sources.sbatch.iter().map(|sbatch| Box::pin(sbatch.follow_backlog(self))));
-        let guests =
-            try_join_all(sources.guests.iter().map(|address| Box::pin(self.welcome(address))));
+        let guests = try_join_all(
+            sources.guests.iter().map(|address| Box::pin(self.accept_workers(address))),
+        );
         Box::pin(async { tokio::try_join!(logins, sbatch, guests).map(drop) })
     }
 
-    async fn keep_employed(&self, login: &Login) -> Result<(), Error> {
+    async fn keep_machine_working(&self, login: &Login) -> Result<(), Error> {
         let name = &login.name;
         let seats = self.seats;
         let mut pause = RETRY_PAUSE.0;
-        let mut said = String::new();
+        let mut last_warning = String::new();
+
         seats.set(name, State::Starting);
         for tries in 1.. {
             let began = Instant::now();
-            let text = match self.employ(login, None).await? {
+            let text = match self.run_machine(login, None).await? {
                 Ending::Done if seats.is_starting(name) && began.elapsed() > SLOW_START => {
                     (self.warn)(&format!(
                         "{name} has run no task, because it was not ready in time"
@@ -234,16 +238,18 @@ impl<'a> Pool<'a> {
                     if began.elapsed() > RETRY_PAUSE.1 {
                         pause = RETRY_PAUSE.0;
                     }
-                    said.clear();
+                    last_warning.clear();
                     let text = format!("lost {name}, and tries again; its tasks go back: {reason}");
                     seats.set(name, State::Unreachable { tries, reason });
                     text
                 }
             };
-            if text != said {
+
+            if text != last_warning {
                 (self.warn)(&format!("the run {text}"));
-                said = text;
+                last_warning = text;
             }
+
             if timeout(pause, self.stop.cancelled()).await.is_ok() {
                 break;
             }
@@ -253,7 +259,7 @@ impl<'a> Pool<'a> {
     }
 
     /// Starts a process on a machine, and passes it tasks until it is `idle` for this long.
-    async fn employ(&self, login: &Login, idle: Option<Duration>) -> Result<Ending, Error> {
+    async fn run_machine(&self, login: &Login, idle: Option<Duration>) -> Result<Ending, Error> {
         // Slurm ends a step whose connection is gone, and the hosts of calls have no grace time.
         let can_reconnect = !login.is_node && !self.grace.is_zero();
         let reconnector = can_reconnect.then(|| Reconnector::new(login, self.grace, self.warn));
@@ -267,18 +273,18 @@ impl<'a> Pool<'a> {
         let start = Shell::start(login, self.setup, agent);
         let started = match self.stop.run_until_cancelled(start).await {
             None => return Ok(Ending::Done),
-            Some(Err(Ending::Unfit(reason))) => return Ok(self.dismiss(&login.name, reason)),
+            Some(Err(Ending::Unfit(reason))) => return Ok(self.report_unfit(&login.name, reason)),
             Some(Err(ending)) => return Ok(ending),
             Some(Ok(started)) => started,
         };
 
-        let (ending, last_words) = match reconnector {
+        let (ending, exit_message) = match reconnector {
             Some(reconnector) => Box::pin(self.use_session(&reconnector, started, login)).await?,
             None => Box::pin(self.use_connection(started, login, idle)).await?,
         };
         Ok(match ending {
-            Ending::Lost(reason) => Ending::Lost(last_words.unwrap_or(reason)),
-            Ending::Unreachable(reason) => Ending::Unreachable(last_words.unwrap_or(reason)),
+            Ending::Lost(reason) => Ending::Lost(exit_message.unwrap_or(reason)),
+            Ending::Unreachable(reason) => Ending::Unreachable(exit_message.unwrap_or(reason)),
             ending => ending,
         })
     }
@@ -294,13 +300,13 @@ impl<'a> Pool<'a> {
         let end = link.ended();
         let ending = self.use_link(link, Some(login), idle, shell.has_crashed()).await?;
 
-        let last_words = match end.await {
+        let exit_message = match end.await {
             End::Silent => {
                 Some(format!("the connection was silent for {}", format_duration(self.lease)))
             }
             End::Closed => shell.finish().await,
         };
-        Ok((ending, last_words))
+        Ok((ending, exit_message))
     }
 
     /// Like [`Self::use_connection`], for a link that outlasts its first connection.
@@ -314,11 +320,11 @@ impl<'a> Pool<'a> {
         let (crash, has_crashed) = oneshot::channel();
         let work = self.use_link(link, Some(login), None, has_crashed.map(|told| told.is_ok()));
 
-        let (ending, last_words) = tokio::join!(work, reconnector.hold(session, first, crash));
-        Ok((ending?, last_words))
+        let (ending, exit_message) = tokio::join!(work, reconnector.hold(session, first, crash));
+        Ok((ending?, exit_message))
     }
 
-    async fn welcome(&self, address: &Address) -> Result<(), Error> {
+    async fn accept_workers(&self, address: &Address) -> Result<(), Error> {
         let mut meeting = address.share(self.althing, &self.work.meeting_name()).meet(Side::Host);
         let mut guests = FuturesUnordered::new();
         loop {
@@ -334,7 +340,8 @@ impl<'a> Pool<'a> {
         }
     }
 
-    /// A machine without a `login` is a worker, which lists itself and says why it leaves.
+    /// Gives tasks to the machine at `link`. One without a `login` runs `althing work`, which lists
+    /// itself in the roster.
     async fn use_link(
         &self,
         link: Link,
@@ -342,26 +349,32 @@ impl<'a> Pool<'a> {
         idle: Option<Duration>,
         has_crashed: impl Future<Output = bool> + Send + 'static,
     ) -> Result<Ending, Error> {
-        let start = self.work.brief(link, login.and_then(|login| login.cores), has_crashed.boxed());
+        let start = self.work.prepare_machine(
+            link,
+            login.and_then(|login| login.cores),
+            has_crashed.boxed(),
+        );
         let (briefed, ready) =
             match (self.stop.run_until_cancelled(start).await.transpose()?, login) {
                 (Some(Ok(started)), _) => started,
                 (None, _) => return Ok(Ending::Done),
-                (Some(Err(Setback::OfMachine(reason))), Some(login)) => {
-                    return Ok(self.dismiss(&login.name, reason));
+                (Some(Err(AttemptError::OfMachine(reason))), Some(login)) => {
+                    return Ok(self.report_unfit(&login.name, reason));
                 }
                 (Some(Err(_)), _) => return Ok(Ending::Unreachable(BROKEN.to_owned())),
             };
+
         let name = login.map_or(&ready.name, |login| &login.name).clone();
         let slots = ready.slots.unwrap_or_else(|| self.slots.of(ready.cores));
         let ready = Ready { slots: Some(slots), ..ready };
         if login.is_some_and(|login| login.is_node) {
             self.latest_size.store(ready.tasks_at_once().max(1), Ordering::Relaxed);
         }
+
         let worker = Worker::new(slots).grace(Duration::ZERO).cleanup(Runner::CLEANUP);
         let worker = if login.is_some() { worker } else { worker.unlisted() };
         let contact = briefed.contact();
-        let member = Member::new(self.althing, &name, worker, &contact.tasks, self.warn);
+        let member = MachineWorker::new(self.althing, &name, worker, &contact.tasks, self.warn);
         let _working = self.seats.occupy(&name);
         self.stop.run_until_cancelled(self.seats.first_answers(self.patience)).await;
 
@@ -374,6 +387,7 @@ impl<'a> Pool<'a> {
             never = drain_at_end(&member, contact, idle, &mut ending) => match never {},
             result = member.take_part(status, work) => result?,
         }
+
         contact.link.close();
         Ok(match member.reason_for_leaving(&status.name) {
             Some(reason) => Ending::Unfit(reason),
@@ -381,7 +395,7 @@ impl<'a> Pool<'a> {
         })
     }
 
-    fn dismiss(&self, name: &str, reason: String) -> Ending {
+    fn report_unfit(&self, name: &str, reason: String) -> Ending {
         (self.warn)(&format!("{name} cannot run the job `{}`: {reason}", self.status.name));
         Ending::Unfit(reason)
     }
@@ -390,13 +404,14 @@ impl<'a> Pool<'a> {
 const BROKEN: &str = "the connection has closed";
 
 async fn drain_at_end(
-    member: &Member,
+    member: &MachineWorker,
     contact: &Contact,
     idle: Option<Duration>,
     ending: &mut Option<Ending>,
 ) -> Infallible {
     let slots = member.worker.slots();
     let idle = OptionFuture::from(idle.map(|time| contact.tasks.idle_for(time)));
+
     *ending = Some(tokio::select! {
         left = contact.leaving() => Ending::Lost(left.unwrap_or_else(|_| BROKEN.to_owned())),
         () = slots.draining() => Ending::Unfit("it was drained".to_owned()),

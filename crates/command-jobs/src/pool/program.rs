@@ -21,7 +21,7 @@ type Glibc = Vec<u32>;
 pub(super) struct Program {
     /// Its name on a disk that other machines can share.
     pub(super) path: PathBuf,
-    /// The way to its content, even if an upgrade has replaced the file.
+    /// The path at which its content can be read, even if an upgrade has replaced the file.
     source: PathBuf,
     pub(super) size: u64,
     /// Tells this build from others in a cache.
@@ -42,12 +42,12 @@ impl Program {
     pub(super) fn require_fit(&self, system: &str, library: &str) -> io::Result<()> {
         let unsupported = |reason: String| Err(io::Error::new(io::ErrorKind::Unsupported, reason));
         let own = rustix::system::uname();
-        let own = [own.sysname(), own.machine()].map(|it| it.to_string_lossy()).join(" ");
+        let own = [own.sysname(), own.machine()].map(|name| name.to_string_lossy()).join(" ");
         if system != own {
             return unsupported(format!("it runs {system}, not {own}"));
         }
 
-        // Where either is unknown, the first start shows it.
+        // If either version is unknown, the first start shows whether the program runs.
         let present = library.strip_prefix("glibc ").and_then(parse_version);
         match present.zip(self.needed_glibc()) {
             Some((present, needed)) if present < needed => {
@@ -68,7 +68,7 @@ impl Program {
         let compress = move || {
             let output =
                 Command::new("gzip").arg("-1").stdin(source).stderr(Stdio::null()).output();
-            output.ok().filter(|it| it.status.success()).map(|it| it.stdout)
+            output.ok().filter(|output| output.status.success()).map(|output| output.stdout)
         };
         COMPRESSED.get_or_init(|| blocking(compress)).await.as_deref()
     }

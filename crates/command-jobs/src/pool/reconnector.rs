@@ -44,8 +44,8 @@ impl<'a> Reconnector<'a> {
     /// Returns the arguments of the host's process.
     pub(super) fn arguments(&self, job: &str) -> String {
         let own_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let seat = format!("{own_name} {job} {}", self.login.name);
-        let job_socket = format!("{:08x}", crc32c::crc32c(seat.as_bytes()));
+        let job_on_host = format!("{own_name} {job} {}", self.login.name);
+        let job_socket = format!("{:08x}", crc32c::crc32c(job_on_host.as_bytes()));
         let milliseconds = u64::try_from(self.grace.as_millis()).unwrap_or(u64::MAX);
         format!("{AGENT_FLAG} {} {job_socket} {milliseconds}", self.name)
     }
@@ -62,13 +62,13 @@ impl<'a> Reconnector<'a> {
         let program = shell.program.clone();
         let mut outage: Option<Outage> = None;
         loop {
-            // Each host's bytes can take another core.
+            // A Tokio task of its own lets each host's traffic use another core.
             let carry = async move { (session.carry(connection).await, session) };
             let carried;
             (carried, session) = AbortOnDropHandle::new(althing_spawn::task(carry)).await.ok()?;
             let Err(Break { end, was_answered }) = carried else {
                 // The run can end before the silence has lasted for a lease.
-                if session.doubt()() {
+                if session.heartbeat_check()() {
                     self.warn_of_commands_left(End::Silent);
                 }
                 drop((session, crash));

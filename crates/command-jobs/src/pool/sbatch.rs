@@ -21,13 +21,14 @@ const SOURCE_NAME: &str = "Slurm";
 /// The number of batch jobs that wait in Slurm's queue.
 const QUEUED_MAX: usize = 8;
 /// The first and the longest pause between two looks at Slurm's queue, which all its users share.
-const LOOK_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
+const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
 /// The pause after a refused submission, as at a limit of the account.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(30);
 /// What `sbatch` says if its controller is down or busy.
 const OUTAGES: [&str; 3] = ["timed out", "Unable to contact", "does not answer"];
-/// How many rounds of allocations may end without any finished task.
-const FRUITLESS_ROUNDS_MAX: usize = 3;
+/// The run stops submitting after this many rounds of allocations that end before any task
+/// finishes.
+const FAILED_ROUNDS_MAX: usize = 3;
 
 /// How workers are submitted.
 pub struct Sbatch {
@@ -43,7 +44,7 @@ struct Scaler<'a> {
     pool: &'a Pool<'a>,
     running: Cell<usize>,
     /// The allocations that have ended early since a task last finished, and the last reason.
-    fruitless: RefCell<(usize, String)>,
+    early_ends: RefCell<(usize, String)>,
 }
 
 impl Sbatch {
@@ -57,13 +58,15 @@ impl Sbatch {
         let mut given =
             shlex::split(options).ok_or_else(|| Invalid::new("--sbatch has an unclosed quote"))?;
         if let Some(at) =
-            given.windows(2).position(|it| it == ["-N", "1"] || it == ["--nodes", "1"])
+            given.windows(2).position(|pair| pair == ["-N", "1"] || pair == ["--nodes", "1"])
         {
             given.drain(at..at + 2);
         }
         given.retain(|word| word != "-N1" && word != "--nodes=1");
-        let has =
-            |starts: &[&str]| given.iter().any(|word| starts.iter().any(|it| word.starts_with(it)));
+
+        let has = |starts: &[&str]| {
+            given.iter().any(|word| starts.iter().any(|start| word.starts_with(start)))
+        };
         if has(&["-N", "--nodes", "-a", "--array", "-W", "--wait", "--wrap", "-M", "--clusters"]) {
             return Err(Invalid::new("--sbatch describes one worker on one node of this cluster")
                 .hint(
@@ -71,30 +74,35 @@ impl Sbatch {
                      sets their number",
                 ));
         }
+
         let mut options = vec!["--output=/dev/null".to_owned()];
         if let Some(Resources { cores, gpus, memory_bytes }) = needs {
             let mebibytes = memory_bytes.div_ceil(u64::from(cores) << 20);
             options.extend((!has(&["--cpus-per-gpu"])).then(|| format!("--cpus-per-task={cores}")));
             // A whole node has all its cores, and seldom that much memory for each.
-            let memory = match given.iter().any(|word| word == "--exclusive") {
-                true => "--mem=0".to_owned(),
-                false => format!("--mem-per-cpu={mebibytes}M"),
+            let memory = if given.iter().any(|word| word == "--exclusive") {
+                "--mem=0".to_owned()
+            } else {
+                format!("--mem-per-cpu={mebibytes}M")
             };
             options.extend((mebibytes > 0 && !has(&["--mem"])).then_some(memory));
             let gpus = gpus.filter(|count| *count > 0 && !has(&["--gres=", "--gpus", "-G"]));
             options.extend(gpus.map(|count| format!("--gres=gpu:{count}")));
         }
+
         options.extend(given);
-        Ok(Self { options, task_cores: needs.map_or(0, |it| it.cores), workers_max, idle })
+        Ok(Self { options, task_cores: needs.map_or(0, |needs| needs.cores), workers_max, idle })
     }
 
     pub(super) async fn follow_backlog(&self, pool: &Pool<'_>) -> Result<(), Error> {
         let scaler =
-            Scaler { settings: self, pool, running: Cell::new(0), fruitless: RefCell::default() };
+            Scaler { settings: self, pool, running: Cell::new(0), early_ends: RefCell::default() };
+
         let (granting, granted) = mpsc::channel(1);
         let granted =
             unfold(granted, async |mut granted| Some((Ok(granted.recv().await?), granted)));
         let work = granted.try_for_each_concurrent(None, |allocation| scaler.work(allocation));
+
         let submit = async {
             let mut queued = Vec::new();
             let given_up =
@@ -106,6 +114,7 @@ impl Sbatch {
             }
             Ok(())
         };
+
         tokio::try_join!(work, submit).map(drop)
     }
 }
@@ -114,7 +123,7 @@ impl Scaler<'_> {
     async fn work(&self, allocation: Allocation) -> Result<(), Error> {
         let (place, ending) = match slurm::nodes_of(&allocation.id).await {
             Ok(nodes) => {
-                let ending = self.pool.employ(&nodes[0], Some(self.settings.idle)).await?;
+                let ending = self.pool.run_machine(&nodes[0], Some(self.settings.idle)).await?;
                 (format!(" on {}", nodes[0].name), ending)
             }
             Err(complaint) => (String::new(), Ending::Unreachable(complaint)),
@@ -122,8 +131,8 @@ impl Scaler<'_> {
 
         match ending {
             Ending::Done => {}
-            // The next node is likely to be the same.
-            Ending::Unfit(reason) => self.note_early_end(FRUITLESS_ROUNDS_MAX - 1, reason),
+            // The next node is likely to be unfit too, so this counts as several early ends.
+            Ending::Unfit(reason) => self.note_early_end(FAILED_ROUNDS_MAX - 1, reason),
             Ending::Lost(reason) | Ending::Unreachable(reason) => {
                 (self.pool.warn)(&format!(
                     "the run lost Slurm's job {}{place}; its tasks go back: {reason}",
@@ -138,7 +147,7 @@ impl Scaler<'_> {
     }
 
     fn note_early_end(&self, weight: usize, reason: String) {
-        self.fruitless.replace_with(|(count, _)| (*count + weight, reason));
+        self.early_ends.replace_with(|(count, _)| (*count + weight, reason));
     }
 
     /// Returns only if more workers would not help, with the reason.
@@ -148,22 +157,25 @@ impl Scaler<'_> {
         granting: mpsc::Sender<Allocation>,
     ) -> Result<String, Error> {
         let job = self.pool.althing.jobs::<(), ()>(&self.pool.status.name);
-        let mut pause = LOOK_INTERVAL.0;
+        let mut pause = POLL_INTERVAL.0;
         let mut next_submission = Instant::now();
         let mut last_backlog = Instant::now();
         let mut finished = 0;
-        let mut most = 0;
-        self.show("submitting");
+        let mut peak_workers = 0;
+        self.report_waiting("submitting");
+
         while let Some(status) = job.status().await? {
             if std::mem::replace(&mut finished, status.done + status.failed) != finished {
-                self.fruitless.take();
+                self.early_ends.take();
             }
-            let (fruitless, reason) = self.fruitless.borrow().clone();
+
+            let (early_ends, reason) = self.early_ends.borrow().clone();
             // A round has only the workers that the remaining tasks need.
-            let round = most.min(self.wanted_workers(status.open + status.running)).max(1);
-            if fruitless >= FRUITLESS_ROUNDS_MAX * round {
+            let round = peak_workers.min(self.wanted_workers(status.open + status.running)).max(1);
+            if early_ends >= FAILED_ROUNDS_MAX * round {
                 return Ok(format!("the workers end before any task does: {reason}"));
             }
+
             // A task whose worker is gone counts as running until another worker looks for tasks.
             let has_backlog = status.open > 0 || status.running > 0 && self.running.get() == 0;
             let mut wanted = 0;
@@ -173,12 +185,16 @@ impl Scaler<'_> {
             } else if last_backlog.elapsed() > self.settings.idle {
                 queued.clear();
             }
+
             while queued.len() < wanted.saturating_sub(self.running.get()).min(QUEUED_MAX)
                 && next_submission <= Instant::now()
             {
                 match Allocation::submit(&status.name, &self.settings.options).await {
                     Ok(allocation) => queued.push(allocation),
-                    Err(reason) if most == 0 && !OUTAGES.iter().any(|it| reason.contains(it)) => {
+                    Err(reason)
+                        if peak_workers == 0
+                            && !OUTAGES.iter().any(|outage| reason.contains(outage)) =>
+                    {
                         return Ok(format!(
                             "`sbatch {}` says: {reason}",
                             self.settings.options.join(" ")
@@ -189,19 +205,21 @@ impl Scaler<'_> {
                         next_submission = Instant::now() + REFUSAL_PAUSE;
                     }
                 }
-                most = most.max(queued.len() + self.running.get());
-                pause = LOOK_INTERVAL.0;
+                peak_workers = peak_workers.max(queued.len() + self.running.get());
+                pause = POLL_INTERVAL.0;
             }
+
             sleep(pause).await;
             for granted in self.take_granted(queued).await {
                 self.running.update(|count| count + 1);
                 // The receiver ends only with this call.
                 let _ = granting.send(granted).await;
             }
+
             pause = if queued.is_empty() {
-                LOOK_INTERVAL.0
+                POLL_INTERVAL.0
             } else {
-                (pause * 5 / 4).min(LOOK_INTERVAL.1)
+                (pause * 5 / 4).min(POLL_INTERVAL.1)
             };
         }
         Ok("the job is deleted".to_owned())
@@ -212,7 +230,8 @@ impl Scaler<'_> {
         if queued.is_empty() {
             return granted;
         }
-        let jobs = Vec::from_iter(queued.iter().map(|it| &*it.id)).join(",");
+
+        let jobs = Vec::from_iter(queued.iter().map(|allocation| &*allocation.id)).join(",");
         let listing = match slurm::ask(
             "squeue",
             &["--noheader", "--all", "--format=%i|%T|%C|%r", "--jobs", &jobs],
@@ -222,17 +241,18 @@ impl Scaler<'_> {
             Ok(listing) => listing,
             Err(complaint) if complaint.contains("Invalid job id") => String::new(),
             Err(complaint) => {
-                self.show(&complaint);
+                self.report_waiting(&complaint);
                 return granted;
             }
         };
+
         for allocation in std::mem::take(queued) {
             let mut rows = listing.lines().map(|line| Vec::from_iter(line.trim().splitn(4, '|')));
             match rows.find(|row| row[0] == allocation.id).as_deref() {
                 Some([_, "RUNNING", ..]) => granted.push(allocation),
                 Some([_, "PENDING" | "CONFIGURING" | "SUSPENDED", cores, why]) => {
                     self.estimate_size(cores.parse().unwrap_or(1));
-                    self.show(if *why == "None" { "queued" } else { why });
+                    self.report_waiting(if *why == "None" { "queued" } else { why });
                     queued.push(allocation);
                 }
                 _ => self
@@ -253,12 +273,12 @@ impl Scaler<'_> {
     fn estimate_size(&self, cores: u32) {
         let fitting = cores.checked_div(self.settings.task_cores).unwrap_or(u32::MAX);
         let size = self.pool.slots.of(cores).min(fitting).max(1);
-        // A worker that has started knows better.
+        // It is set only once, because a worker that has started reports the true size.
         let _ =
             self.pool.latest_size.compare_exchange(0, size, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    fn show(&self, why: &str) {
+    fn report_waiting(&self, why: &str) {
         self.pool.seats.set(SOURCE_NAME, State::Queued(why.to_owned()));
     }
 }

@@ -18,14 +18,14 @@ use tokio_util::task::AbortOnDropHandle;
 use super::program::Program;
 use super::{BROKEN, Ending, Login, slurm};
 use crate::host::{AGENT_VERSION, AGENT_VERSION_FLAG};
-use crate::link::wire::{CHUNK_BYTES, Source};
+use crate::link::wire::{CHUNK_BYTES, WireReader};
 
 /// The exit codes of `start.sh`.
 const CRASH_CODE: i32 = 70;
 const UNFIT_CODE: i32 = 71;
-/// That of an agent that the machine must have.
+/// The exit code if the agent that the machine must have does not start.
 const LACKING_CODE: i32 = 72;
-/// That of the user's setup command.
+/// The exit code if the user's setup command fails.
 const SETUP_CODE: i32 = 73;
 /// Maximum wait for each step of the start.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,7 +37,8 @@ const TEXT_BYTES_MAX: (u64, usize) = (1 << 20, 2048);
 const REFUSALS: [&str; 3] =
     ["Permission denied (", "Host key verification failed", "Too many authentication failures"];
 
-/// More uploads at once would let no machine start sooner.
+/// Limits the uploads at the same time. More would share the network, and let no machine start
+/// sooner.
 static UPLOADS: Semaphore = Semaphore::const_new(4);
 
 /// The local process of `ssh` or `srun`. Dropping it kills that.
@@ -54,7 +55,7 @@ pub(super) type Connection = Join<BufReader<ChildStdout>, ChildStdin>;
 pub(crate) enum Agent<'a> {
     /// This program, with arguments that need no quotes. The machine may have it at `path`.
     Own { arguments: &'a str, path: &'a str },
-    /// Shell code that says `starting` itself.
+    /// Shell code that starts an installed agent, and itself prints the line `starting`.
     Installed(&'a str),
 }
 
@@ -80,10 +81,12 @@ impl Shell {
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut child =
             child.map_err(|error| Ending::Unfit(format!("cannot run `{program}`: {error}")))?;
+
         let mut to = child.stdin.take().expect("it is a pipe");
         let mut from = BufReader::new(child.stdout.take().expect("it is a pipe"));
         let exit = AbortOnDropHandle::new(althing_spawn::task(wait(child)));
         let exit = exit.map(Result::unwrap_or_default).boxed().shared();
+
         let start = async {
             if let Some(code) = setup {
                 set_up(code, &mut from, &mut to).await?;
@@ -91,10 +94,11 @@ impl Shell {
             match agent {
                 Agent::Installed(code) => start_installed(code, &mut from, &mut to).await,
                 Agent::Own { arguments, path } => {
-                    converse(login, (arguments, path), &mut from, &mut to).await
+                    start_own_program(login, (arguments, path), &mut from, &mut to).await
                 }
             }
         };
+
         match start.await {
             Ok(said) => {
                 let program = said.strip_prefix("starting|").unwrap_or_default().to_owned();
@@ -111,7 +115,7 @@ impl Shell {
         let exit = self.exit.clone();
         async move {
             let exit = timeout(EXIT_TIMEOUT.0, exit).await;
-            exit.is_ok_and(|it| it.code == Some(CRASH_CODE))
+            exit.is_ok_and(|exit| exit.code == Some(CRASH_CODE))
         }
     }
 
@@ -145,6 +149,7 @@ impl Exit {
                 "cannot bring this program there: {why}; install althing {version} on it"
             ))
         };
+
         match error.kind() {
             io::ErrorKind::Unsupported => install(&error.to_string()),
             io::ErrorKind::TimedOut => Ending::Unreachable("it does not answer".to_owned()),
@@ -156,10 +161,12 @@ impl Exit {
                 Some(said) => format!("its --setup has failed: {said}"),
                 None => "its --setup has failed".to_owned(),
             }),
-            _ if REFUSALS.iter().any(|it| self.errors.contains(it)) => Ending::Unfit(format!(
-                "{said}; `ssh` must log in without a prompt, so check the host's key once, and use \
+            _ if REFUSALS.iter().any(|refusal| self.errors.contains(refusal)) => {
+                Ending::Unfit(format!(
+                    "{said}; `ssh` must log in without a prompt, so check the host's key once, and use \
                  ssh-agent or ControlMaster"
-            )),
+                ))
+            }
             _ => Ending::Unreachable(said.to_owned()),
         }
     }
@@ -177,6 +184,7 @@ async fn wait(mut child: Child) -> Exit {
         _ = child.wait() => {}
         () = read() => {}
     }
+
     // The master of `ControlPersist` can keep the pipe open.
     let _ = timeout(Duration::from_millis(100), read()).await;
     let code = child.wait().await.ok().and_then(|status| status.code());
@@ -194,18 +202,20 @@ async fn set_up(
         "trap 'exit {SETUP_CODE}' EXIT; printf '\\nalthing-says began\\n'; eval \"$1\" >&2 3<&- && \
          printf '\\nalthing-says ended\\n' && exec sh <&3 3<&-"
     );
+
     // Only a login shell has `module`, and `source` needs bash.
     let line = format!(
         "exec \"$(command -v bash || echo sh)\" -l -c {} setup {} 3<&0 </dev/null\n",
         quote(&script),
         quote(code)
     );
+
     to.write_all(line.as_bytes()).await?;
-    listen(from).await?;
+    read_announcement(from).await?;
 
     // It can install programs, which takes any time.
     from.fill_buf().await?;
-    listen(from).await.map(drop)
+    read_announcement(from).await.map(drop)
 }
 
 async fn start_installed(
@@ -220,7 +230,7 @@ async fn start_installed(
         quote(code)
     );
     to.write_all(line.as_bytes()).await?;
-    listen(from).await
+    read_announcement(from).await
 }
 
 fn quote(text: &str) -> String {
@@ -228,7 +238,7 @@ fn quote(text: &str) -> String {
 }
 
 /// Returns what `start.sh` has said last.
-async fn converse(
+async fn start_own_program(
     login: &Login,
     (arguments, path): (&str, &str),
     from: &mut BufReader<ChildStdout>,
@@ -249,21 +259,22 @@ async fn converse(
     let assign = |(name, value): (&str, &str)| format!("{name}={}\n", quote(value));
     to.write_all((variables.map(assign).concat() + include_str!("start.sh")).as_bytes()).await?;
 
-    let said = listen(from).await?;
+    let said = read_announcement(from).await?;
     let ["lacking", system, library, unpacker] = Vec::from_iter(said.split('|'))[..] else {
         return Ok(said);
     };
+
     program.require_fit(system, library)?;
     let compressed = if unpacker.is_empty() { None } else { program.compressed().await };
     match compressed {
         Some(bytes) => upload(bytes, &format!("{} gzip -d", bytes.len()), to).await?,
         None => upload(program.open().await?, &format!("{} cat", program.size), to).await?,
     }
-    listen(from).await
+    read_announcement(from).await
 }
 
 /// Returns what `start.sh` says next. A login can print anything before that.
-async fn listen(from: &mut BufReader<ChildStdout>) -> io::Result<String> {
+async fn read_announcement(from: &mut BufReader<ChildStdout>) -> io::Result<String> {
     let mut lines = from.take(TEXT_BYTES_MAX.0).split(b'\n');
     while let Some(line) = timeout(STEP_TIMEOUT, lines.next_segment()).await?? {
         if let Some(said) = line.strip_prefix(b"althing-says ") {
@@ -274,7 +285,7 @@ async fn listen(from: &mut BufReader<ChildStdout>) -> io::Result<String> {
 }
 
 /// The `title` has the size of the `program`, and the command that unpacks it.
-async fn upload(mut program: impl Source, title: &str, to: &mut ChildStdin) -> io::Result<()> {
+async fn upload(mut program: impl WireReader, title: &str, to: &mut ChildStdin) -> io::Result<()> {
     let _turn = UPLOADS.acquire().await;
     to.write_all(format!("{title}\n").as_bytes()).await?;
 

@@ -39,9 +39,10 @@ pub(super) async fn nodes_of(job: &str) -> Result<Vec<Login>, String> {
     let listing = ask("scontrol", &["--details", "show", "job", job]).await?;
     let mut nodes = Vec::new();
     for grant in grant::read(&listing, job) {
-        let names = match grant.nodes.contains(['[', ',']) {
-            true => ask("scontrol", &["show", "hostnames", &grant.nodes]).await?,
-            false => grant.nodes.clone(),
+        let names = if grant.nodes.contains(['[', ',']) {
+            ask("scontrol", &["show", "hostnames", &grant.nodes]).await?
+        } else {
+            grant.nodes.clone()
         };
         nodes.extend(names.lines().map(|name| node(job, name, &grant)));
     }
@@ -56,15 +57,17 @@ fn node(job: &str, name: &str, grant: &Grant) -> Login {
         format!("--jobid={job}"),
         format!("--nodelist={name}"),
     ];
+
     command.extend(STEP_OPTIONS.split(' ').map(String::from));
     // A step would otherwise ask one node for the GPUs of the whole job, or for those of one task.
     if !grant.devices.is_empty() {
         command.push(format!("--gres={}", grant.devices.join(",")));
     }
-    // Slurm does not set it for a step.
+    // Slurm does not set this variable for a step.
     if grant.mebibytes > 0 {
         command.extend(["env".to_owned(), format!("SLURM_MEM_PER_NODE={}", grant.mebibytes)]);
     }
+
     command.push("sh".to_owned());
     Login { name: name.to_owned(), cores: Some(grant.cores), command, is_node: true }
 }
@@ -91,7 +94,9 @@ pub(super) async fn ask(program: &str, arguments: &[&str]) -> Result<String, Str
     match tokio::time::timeout(ANSWER_TIMEOUT, answer).await {
         Err(_) => Err(format!("`{program}` does not answer")),
         Ok(Err(error)) => Err(format!("cannot run `{program}`: {error}")),
-        Ok(Ok(it)) if it.status.success() => Ok(String::from_utf8_lossy(&it.stdout).into_owned()),
-        Ok(Ok(it)) => Err(String::from_utf8_lossy(&it.stderr).trim().to_owned()),
+        Ok(Ok(output)) if output.status.success() => {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        }
+        Ok(Ok(output)) => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
     }
 }

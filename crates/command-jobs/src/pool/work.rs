@@ -9,8 +9,8 @@ use tokio_util::sync::CancellationToken;
 use super::shell::Agent;
 use crate::host::AGENT_FLAG;
 use crate::link::Link;
-use crate::protocol::{Plan, Ready, Setback};
-use crate::worker::{Assignment, Contact, Member, Remote, Site, Submitter};
+use crate::protocol::{AttemptError, Plan, Ready};
+use crate::worker::{Assignment, Contact, MachineWorker, Remote, Site, Submitter};
 
 /// A kind of tasks.
 pub(crate) trait Work {
@@ -21,26 +21,27 @@ pub(crate) trait Work {
     fn meeting_name(&self) -> String;
 
     /// Prepares the machine at `link`. `cores` replaces the number that the machine finds.
-    fn brief(
+    fn prepare_machine(
         &self,
         link: Link,
         cores: Option<u32>,
         has_crashed: BoxFuture<'static, bool>,
-    ) -> LocalBoxFuture<'_, Briefing<'_>>;
+    ) -> LocalBoxFuture<'_, Preparation<'_>>;
 }
 
 /// The outer error is the engine's, and the inner one the machine's.
-pub(crate) type Briefing<'a> = Result<Result<(Box<dyn Briefed + 'a>, Ready), Setback>, Error>;
+pub(crate) type Preparation<'a> =
+    Result<Result<(Box<dyn PreparedMachine + 'a>, Ready), AttemptError>, Error>;
 
 /// A machine that is ready for the work.
-pub(crate) trait Briefed {
+pub(crate) trait PreparedMachine {
     fn contact(&self) -> &Contact;
 
     /// Passes on the tasks of the `job` until it has stopped, the slots drain or `stop` is
     /// cancelled.
     fn dispatch<'a>(
         &'a self,
-        member: &'a Arc<Member>,
+        member: &'a Arc<MachineWorker>,
         job: u32,
         ready: &'a Ready,
         stop: &'a CancellationToken,
@@ -66,12 +67,12 @@ impl Work for Commands<'_> {
         self.assignment.meeting_name()
     }
 
-    fn brief(
+    fn prepare_machine(
         &self,
         link: Link,
         cores: Option<u32>,
         has_crashed: BoxFuture<'static, bool>,
-    ) -> LocalBoxFuture<'_, Briefing<'_>> {
+    ) -> LocalBoxFuture<'_, Preparation<'_>> {
         let Self { assignment, submitter } = *self;
         Box::pin(async move {
             let plan = Plan { cores, ..assignment.plan().await? };
@@ -83,14 +84,14 @@ impl Work for Commands<'_> {
     }
 }
 
-impl Briefed for HostOfCommands<'_> {
+impl PreparedMachine for HostOfCommands<'_> {
     fn contact(&self) -> &Contact {
         &self.remote.contact
     }
 
     fn dispatch<'a>(
         &'a self,
-        member: &'a Arc<Member>,
+        member: &'a Arc<MachineWorker>,
         _: u32,
         ready: &'a Ready,
         stop: &'a CancellationToken,

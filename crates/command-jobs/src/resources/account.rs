@@ -17,7 +17,7 @@ use tokio::sync::Mutex;
 use super::{Capacity, GPU_VARIABLE, Resources};
 use crate::scratch::create_own_folder;
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// How long a job keeps its place in the line while its task is offered to other machines.
 const PLACE_KEPT: Duration = Duration::from_secs(3);
 
@@ -56,10 +56,11 @@ impl Account {
     pub(crate) async fn take(&self) -> Result<Grant, String> {
         let mut waiting = self.waiting.lock().await;
         loop {
-            let since = waiting.as_ref().and_then(|it| it.entry.waits_since());
+            let since = waiting.as_ref().and_then(|grant| grant.entry.waits_since());
             let since = since.unwrap_or_else(SystemTime::now);
             let capacity = self.capacity.clone();
             let needs = self.needs;
+
             match blocking(move || enter(&folder(), &capacity, needs, since)).await {
                 Ok(grant) if matches!(grant.entry.state, State::Running { .. }) => {
                     *waiting = None;
@@ -71,7 +72,8 @@ impl Account {
                     return Err(format!("cannot count resources in {:?}: {error}", folder()));
                 }
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -101,7 +103,8 @@ impl Entry {
     }
 }
 
-/// `TMPDIR` can differ between the workers of a machine.
+/// Returns the folder of the account. It is not in `TMPDIR`, which can differ between the workers
+/// of a machine.
 fn folder() -> PathBuf {
     format!("/tmp/althing-resources-{}", rustix::process::geteuid().as_raw()).into()
 }
@@ -117,17 +120,20 @@ fn enter(
     // A suspended worker can hold this lock, so no thread waits for it.
     let turn = File::open(folder)?;
     turn.try_lock()?;
+
     let mut ahead = live_entries(folder)?;
     ahead.retain(|entry| {
         let is_running = matches!(entry.state, State::Running { .. });
         entry.scope == capacity.scope
-            && (is_running || entry.waits_since().is_some_and(|it| it < since))
+            && (is_running || entry.waits_since().is_some_and(|earlier| earlier < since))
     });
+
     let state = match fit(capacity, needs, &ahead) {
         Some(gpus) => State::Running { gpus },
         None => State::Waiting { since, until: SystemTime::now() + PLACE_KEPT },
     };
     let entry = Entry { scope: capacity.scope.clone(), needs, state };
+
     let file = NamedTempFile::new_in(folder)?;
     file.as_file().try_lock()?;
     fs::write(&file, serde_json::to_vec(&entry)?)?;
@@ -139,16 +145,20 @@ fn fit(capacity: &Capacity, needs: Resources, ahead: &[Entry]) -> Option<Vec<Str
     let sum = |amount: fn(Resources) -> u64| {
         ahead.iter().map(|entry| amount(entry.needs)).fold(amount(needs), u64::saturating_add)
     };
-    let has_cores = sum(|it| it.cores.into()) <= capacity.cores.into();
-    let has_memory = needs.memory_bytes == 0 || sum(|it| it.memory_bytes) <= capacity.memory_bytes;
+    let has_cores = sum(|needs| needs.cores.into()) <= capacity.cores.into();
+    let has_memory =
+        needs.memory_bytes == 0 || sum(|needs| needs.memory_bytes) <= capacity.memory_bytes;
+
     let mut free = capacity.gpus.clone();
     // A GPU that is listed twice runs two tasks.
     for used in ahead.iter().flat_map(Entry::gpus) {
         free.iter().position(|gpu| gpu == used).map(|at| free.remove(at));
     }
+
     let count = |needs: Resources| needs.gpus.unwrap_or(0) as usize;
     let awaited = ahead.iter().map(|entry| count(entry.needs) - entry.gpus().len()).sum();
     let gpus = Vec::from_iter(free.into_iter().skip(awaited).take(count(needs)));
+
     (has_cores && has_memory && gpus.len() == count(needs)).then_some(gpus)
 }
 

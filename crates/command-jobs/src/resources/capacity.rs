@@ -9,7 +9,7 @@ use tokio::process::Command;
 
 use super::{GPU_VARIABLE, Resources};
 
-/// A broken driver can make `nvidia-smi` hang.
+/// How long `nvidia-smi` may take. A broken driver can make it hang.
 const GPU_LISTING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What the user says that a machine has, in place of what is found.
@@ -47,8 +47,10 @@ impl Capacity {
         let mut owners = vec!["SLURM_JOB_ID", "ALTHING_JOB", "ALTHING_SEQ"];
         owners.extend(declared.cores.is_none().then_some("SLURM_STEP_ID"));
         let owners = Vec::from_iter(owners.iter().map(|name| env::var(name).unwrap_or_default()));
-        let granted = number("SLURM_CPUS_ON_NODE").and_then(|it| it.try_into().ok());
+
+        let granted = number("SLURM_CPUS_ON_NODE").and_then(|count| count.try_into().ok());
         let cores = declared.cores.or(granted).unwrap_or_else(Slots::cores);
+
         Self {
             scope: format!("{machine}/{}", owners.join("/")),
             own_cores: declared.cores(),
@@ -73,7 +75,9 @@ impl Capacity {
                     show(needed),
                     show(present)
                 )),
-                tasks => Ok(tasks.and_then(|it| it.try_into().ok()).unwrap_or(most).min(most)),
+                tasks => {
+                    Ok(tasks.and_then(|tasks| tasks.try_into().ok()).unwrap_or(most).min(most))
+                }
             }
         })
     }
@@ -82,30 +86,35 @@ impl Capacity {
 async fn gpus(listed: Option<String>) -> Vec<String> {
     if let Some(listed) = listed.or_else(|| env::var(GPU_VARIABLE).ok()) {
         // CUDA reads up to the first invalid name, such as -1 or Slurm's `NoDevFiles`.
-        let is_valid = |it: &&str| {
-            it.parse::<u32>().is_ok() || it.starts_with("GPU-") || it.starts_with("MIG-")
+        let is_valid = |name: &&str| {
+            name.parse::<u32>().is_ok() || name.starts_with("GPU-") || name.starts_with("MIG-")
         };
         return listed.split(',').map(str::trim).take_while(is_valid).map(str::to_owned).collect();
     }
+
     // Slurm sets the variable if it has granted any.
     if env::var_os("SLURM_JOB_ID").is_some() {
         return Vec::new();
     }
+
     let listing = Command::new("nvidia-smi").arg("-L").kill_on_drop(true).output();
     let Ok(Ok(listing)) = tokio::time::timeout(GPU_LISTING_TIMEOUT, listing).await else {
         return Vec::new();
     };
-    let lines = listing.stdout.split(|byte| *byte == b'\n').filter(|it| it.starts_with(b"GPU "));
+    let lines =
+        listing.stdout.split(|byte| *byte == b'\n').filter(|line| line.starts_with(b"GPU "));
     (0..lines.count()).map(|index| index.to_string()).collect()
 }
 
 fn memory_bytes(cores: u32) -> u64 {
     let for_cores = number("SLURM_MEM_PER_CPU").map(|each| each.saturating_mul(cores.into()));
-    let granted = number("SLURM_MEM_PER_NODE").or(for_cores).map(|it| it.saturating_mul(1 << 20));
+    let granted = number("SLURM_MEM_PER_NODE")
+        .or(for_cores)
+        .map(|mebibytes| mebibytes.saturating_mul(1 << 20));
     granted.into_iter().chain(althing_os::process::memory_limit()).min().unwrap_or(u64::MAX)
 }
 
-/// For Slurm, zero is no limit.
+/// Reads a variable of Slurm, for which zero means no limit.
 fn number(variable: &str) -> Option<u64> {
-    env::var(variable).ok()?.parse().ok().filter(|it| *it > 0)
+    env::var(variable).ok()?.parse().ok().filter(|number| *number > 0)
 }

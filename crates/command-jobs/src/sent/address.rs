@@ -20,9 +20,12 @@ impl Address {
 
     pub(super) fn with_free_port(&self) -> Self {
         let host = |text: &String| {
-            text.rsplit_once(':').filter(|_| !text.ends_with(']')).map_or(&**text, |it| it.0).into()
+            text.rsplit_once(':')
+                .filter(|_| !text.ends_with(']'))
+                .map_or(&**text, |parts| parts.0)
+                .into()
         };
-        let listen = self.listen.map(|it| SocketAddr::new(it.ip(), 0));
+        let listen = self.listen.map(|address| SocketAddr::new(address.ip(), 0));
         Self { listen, advertise: self.advertise.as_ref().map(host) }
     }
 

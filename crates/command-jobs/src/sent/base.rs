@@ -16,9 +16,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use walkdir::{DirEntry, WalkDir};
 
 use crate::link::tree::{STAGING_PREFIX, is_staging, mode_of_copy};
-use crate::link::wire::{self, Sink, Source};
+use crate::link::wire::{self, WireReader, WireWriter};
 
-/// Python rewrites it beside a script, also when it runs outside of the job.
+/// The folder of Python's bytecode. It is ignored, because Python rewrites it whenever a script
+/// runs, also outside of the job.
 pub(crate) const PYTHON_CACHE: &str = "__pycache__";
 
 /// One path, as the submitter has read it.
@@ -38,14 +39,14 @@ impl Base {
     }
 
     /// Tells a host what [`fetch`] needs.
-    pub(crate) async fn announce(&self, to: &mut impl Sink) -> io::Result<()> {
+    pub(crate) async fn announce(&self, to: &mut impl WireWriter) -> io::Result<()> {
         wire::send_with(to, self.sender.digest(), &self.attributes).await
     }
 }
 
 /// Puts the path that is announced next on `control` at `place`.
 pub(crate) async fn fetch(
-    control: &mut impl Source,
+    control: &mut impl WireReader,
     receiver: &mut Receiver<impl AsyncRead + AsyncWrite + Unpin>,
     place: PathBuf,
 ) -> Result<(), String> {

@@ -49,13 +49,14 @@ impl Place {
     /// Takes a free place with this content, or makes room for one within `limit` bytes. Returns
     /// `None` while the places in use leave no room.
     pub(super) fn take(sent: &[Sent], limit: u64) -> Result<Option<Self>, Error> {
-        let bytes = sent.iter().fold(0, |sum: u64, it| sum.saturating_add(it.bytes));
+        let bytes = sent.iter().fold(0, |sum: u64, sent| sum.saturating_add(sent.bytes));
         if bytes > limit {
             let [bytes, limit] = [bytes, limit].map(format_size);
             let message = format!("{bytes} do not fit into the cache of {limit}");
             return Err(Error::new(ErrorKind::Unsupported, message).with_hint("raise --cache-size"));
         }
-        let digits = sent.iter().flat_map(|it| it.digest.chars().take(20));
+
+        let digits = sent.iter().flat_map(|sent| sent.digest.chars().take(20));
         let key = format!("{}.{bytes}.", String::from_iter(digits.filter(char::is_ascii_hexdigit)));
         take(&key, bytes, limit).map_err(|error| unusable(&root(), error))
     }
@@ -80,12 +81,17 @@ impl Place {
     /// must not leave any here.
     pub(super) fn seal(&self, paths: &[PathBuf]) -> Result<(), Error> {
         let tidy = || {
-            let found = self.folder.read_dir()?.flatten().filter(|it| !paths.contains(&it.path()));
-            found.into_iter().try_for_each(|it| match it.file_type()?.is_dir() {
-                true => fs::remove_dir_all(it.path()),
-                false => fs::remove_file(it.path()),
+            let found =
+                self.folder.read_dir()?.flatten().filter(|entry| !paths.contains(&entry.path()));
+            found.into_iter().try_for_each(|entry| {
+                if entry.file_type()?.is_dir() {
+                    fs::remove_dir_all(entry.path())
+                } else {
+                    fs::remove_file(entry.path())
+                }
             })
         };
+
         let seal = |path: &Path, found: &Metadata| {
             fs::set_permissions(path, fs::Permissions::from_mode(found.mode() & 0o555))
         };
@@ -96,7 +102,8 @@ impl Place {
 }
 
 pub(super) fn root() -> PathBuf {
-    let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|it| it.is_absolute());
+    let cache =
+        std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|folder| folder.is_absolute());
     cache
         .or_else(|| Some(std::env::home_dir()?.join(".cache")))
         .unwrap_or_default()
@@ -112,6 +119,7 @@ fn own_root() -> io::Result<(PathBuf, Option<Heartbeat>)> {
     if scope.is_empty() {
         return Ok((root, None));
     }
+
     let own = root.join(format!("machine{scope}"));
     create(&own)?;
     let heartbeat = Heartbeat::start(&own)?;
@@ -123,46 +131,57 @@ fn take(key: &str, bytes: u64, limit: u64) -> io::Result<Option<Place>> {
     let (root, heartbeat) = own_root()?;
     let choosing = File::open(&root)?;
     choosing.lock()?;
+
     let mut kept =
-        Vec::from_iter(fs::read_dir(&root)?.filter_map(|it| Kept::open(it.ok()?.path())));
-    kept.sort_by_key(|it| it.used);
-    let has_key =
-        |it: &Kept| it.path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(key));
-    let own =
-        kept.iter().rposition(|it| it.lock.is_some() && has_key(it)).map(|at| kept.remove(at));
-    let sum = |places: &mut dyn Iterator<Item = &Kept>| {
-        places.fold(bytes, |sum, it| sum.saturating_add(it.bytes))
+        Vec::from_iter(fs::read_dir(&root)?.filter_map(|entry| Kept::open(entry.ok()?.path())));
+    kept.sort_by_key(|place| place.used);
+    let has_key = |place: &Kept| {
+        place.path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(key))
     };
-    if sum(&mut kept.iter().filter(|it| it.lock.is_none())) > limit {
+    let own = kept
+        .iter()
+        .rposition(|place| place.lock.is_some() && has_key(place))
+        .map(|at| kept.remove(at));
+
+    let sum = |places: &mut dyn Iterator<Item = &Kept>| {
+        places.fold(bytes, |sum, place| sum.saturating_add(place.bytes))
+    };
+    if sum(&mut kept.iter().filter(|place| place.lock.is_none())) > limit {
         return Ok(None);
     }
+
     let mut total = sum(&mut kept.iter());
     let is_disk_full = || {
-        let disk = rustix::fs::fstatvfs(&choosing).ok().filter(|it| it.f_blocks > 0);
-        own.is_none() && disk.is_some_and(|it| it.f_bavail.saturating_mul(it.f_frsize) < bytes)
+        let disk = rustix::fs::fstatvfs(&choosing).ok().filter(|disk| disk.f_blocks > 0);
+        own.is_none()
+            && disk.is_some_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < bytes)
     };
-    for oldest in kept.iter().filter(|it| it.lock.is_some()) {
+    for oldest in kept.iter().filter(|place| place.lock.is_some()) {
         if total > limit || is_disk_full() {
             unseal(&oldest.path).and_then(|()| fs::remove_dir_all(&oldest.path))?;
             total -= oldest.bytes;
         }
     }
-    if is_disk_full() && kept.iter().any(|it| it.lock.is_none()) {
+
+    if is_disk_full() && kept.iter().any(|place| place.lock.is_none()) {
         return Ok(None);
     }
+
     let own = match own {
         Some(own) => own,
         None => {
             let mut paths = (0..=kept.len()).map(|number| root.join(format!("{key}{number}")));
-            let path = paths.find(|it| !it.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
+            let path = paths.find(|path| !path.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
             fs::create_dir(&path)?;
             Kept::open(path).ok_or(io::ErrorKind::NotFound)?
         }
     };
+
     let lock = own.lock.ok_or(io::ErrorKind::WouldBlock)?;
     let folder = own.path.join("files");
     fs::create_dir_all(&folder).and_then(|()| unseal(&folder))?;
     lock.set_modified(SystemTime::now())?;
+
     let others = kept.iter().rev().map(|other| other.path.join("files")).collect();
     Ok(Some(Place { folder, others, _lock: lock, _heartbeat: heartbeat }))
 }
@@ -171,15 +190,18 @@ impl Kept {
     fn open(path: PathBuf) -> Option<Self> {
         let bytes = path.file_name()?.to_str()?.split('.').nth(1)?.parse().ok()?;
         let folder = File::open(&path).ok()?;
-        let used = folder.metadata().and_then(|it| it.modified()).ok()?;
+        let used = folder.metadata().and_then(|found| found.modified()).ok()?;
         Some(Self { used, path, bytes, lock: folder.try_lock().is_ok().then_some(folder) })
     }
 }
 
 fn unseal(folder: &Path) -> io::Result<()> {
-    walk(folder, |path, found| match found.is_dir() {
-        true => fs::set_permissions(path, fs::Permissions::from_mode(found.mode() | 0o700)),
-        false => Ok(()),
+    walk(folder, |path, found| {
+        if found.is_dir() {
+            fs::set_permissions(path, fs::Permissions::from_mode(found.mode() | 0o700))
+        } else {
+            Ok(())
+        }
     })
 }
 
@@ -195,7 +217,7 @@ pub(super) fn walk(
             visit(&path, &found)?;
         }
         if found.is_dir() {
-            unread.extend(path.read_dir()?.flatten().map(|it| it.path()));
+            unread.extend(path.read_dir()?.flatten().map(|entry| entry.path()));
         }
     }
     Ok(())

@@ -32,7 +32,7 @@ impl ChangeWatch {
     }
 
     pub(crate) fn last_change(&self) -> Option<PathBuf> {
-        Some(state(&self.root)).filter(|it| *it != self.state).map(|(_, (_, path))| path)
+        Some(state(&self.root)).filter(|now| *now != self.state).map(|(_, (_, path))| path)
     }
 }
 

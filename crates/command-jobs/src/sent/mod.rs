@@ -168,6 +168,7 @@ async fn get_one(
             Err(_) => {}
         }
     }
+
     let name = share_name(job, &sent.digest);
     let fetch = |at: &Address| {
         at.share(althing, &name)
@@ -177,6 +178,7 @@ async fn get_one(
             .similar(place.similar(local_name))
             .fetch(&place.folder)
     };
+
     match complete(address, fetch).await {
         Ok((peer, copy)) => Ok((peer, copy.path)),
         Err(error) if error.kind() == ErrorKind::Unreachable => Err(error
@@ -185,17 +187,19 @@ async fn get_one(
     }
 }
 
-/// A fixed port can be that of another path or job. A peer that nobody reaches still gets its copy.
+/// Starts a peer, and waits until it has its copy. If another path or job has taken the fixed port,
+/// it uses a free one: a peer that nobody reaches still gets its copy.
 async fn complete(
     address: &Address,
     start: impl Fn(&Address) -> Peer,
 ) -> Result<(Peer, Complete), Error> {
     let is_taken = |error: &Error| {
-        let source = error.source().and_then(|it| it.downcast_ref());
-        source.is_some_and(|it: &io::Error| it.kind() == io::ErrorKind::AddrInUse)
+        let source = error.source().and_then(|source| source.downcast_ref());
+        source.is_some_and(|cause: &io::Error| cause.kind() == io::ErrorKind::AddrInUse)
     };
+
     let mut peer = start(address);
-    if peer.complete().await.is_err_and(|it| is_taken(&it)) {
+    if peer.complete().await.is_err_and(|error| is_taken(&error)) {
         peer = start(&address.with_free_port());
     }
     peer.complete().await.map(|complete| (peer, complete))

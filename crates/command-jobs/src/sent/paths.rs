@@ -28,7 +28,8 @@ impl Paths {
     /// Fails if the command starts with a relative path that the copy lacks.
     pub fn require_program(&self, first_word: &[u8]) -> Result<(), Invalid> {
         let word = first_word.split(u8::is_ascii_whitespace).next().unwrap_or_default();
-        let is_plain = word.iter().all(|it| it.is_ascii_alphanumeric() || b"./_-+".contains(it));
+        let is_plain =
+            word.iter().all(|byte| byte.is_ascii_alphanumeric() || b"./_-+".contains(byte));
         let program = Path::new(OsStr::from_bytes(word));
         if is_plain && word.contains(&b'/') && self.lacks(program) {
             let message = format!("{program:?} is not among the sent files");
@@ -73,12 +74,14 @@ impl Paths {
 
     /// Returns whether `output`, which need not exist yet, belongs to what is sent.
     fn includes(&self, output: &Path) -> bool {
-        let sent = Vec::from_iter(self.sent.iter().filter_map(|it| it.canonicalize().ok()));
+        let sent = Vec::from_iter(self.sent.iter().filter_map(|path| path.canonicalize().ok()));
         let absolute = std::path::absolute(output).unwrap_or_default();
+
         let spellings = absolute.ancestors().filter_map(|above| {
             Some(above.canonicalize().ok()?.join(absolute.strip_prefix(above).ok()?))
         });
-        // Only the first has no link in it.
+        // The first spelling has all links resolved. The others count only if `--send` follows
+        // links.
         let counts = |(rank, path): &(usize, PathBuf)| {
             *rank == 0 || self.selection.follows_links() && !path.iter().any(|name| name == "..")
         };

@@ -25,7 +25,7 @@ const FILE_TOOLS: &str = "bzip2 cat chmod chown cp gunzip gzip head ln md5sum mk
 /// Options whose value is a pattern for names of files.
 const FILE_PATTERN_OPTIONS: &str = "-name -iname -path -ipath -wholename --include --exclude";
 
-/// A word that GNU parallel's shell would read in its own way, by its index.
+/// A word that GNU parallel's shell would read differently than Althing. It holds the word's index.
 pub enum Doubt {
     /// It can only be meant for that shell, as in `rm {} '&&' touch done`.
     Operator(usize),
@@ -35,18 +35,20 @@ pub enum Doubt {
     Loose(usize),
 }
 
-/// Returns the worst doubt. `is_command` tells whether a shell could run a name.
+/// Returns the most serious finding. `is_command` tells whether a shell could run a name.
 pub fn find_doubt(
     command: &[Vec<u8>],
     syntax: &Syntax,
     is_command: impl Fn(&[u8]) -> bool,
 ) -> Option<Doubt> {
-    let texts: Vec<_> = command.iter().map(|it| with_holes(&parse_word(it, syntax))).collect();
+    let texts: Vec<_> = command.iter().map(|word| with_holes(&parse_word(word, syntax))).collect();
     let words: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
+
     let operator = words.iter().position(|word| is_among(word, "| || & && ; < > >> 2> 2>&1 &>"));
     if let Some(index) = operator.filter(|_| is_among(program(words[0]), FILE_TOOLS)) {
         return Some(Doubt::Operator(index));
     }
+
     let usages = shells::usages(&words);
     let code = (1..words.len()).find(|at| {
         let before = &words[..*at];
@@ -54,16 +56,19 @@ pub fn find_doubt(
         let next = words.get(at + 1);
         let is_code_of_a_shell = usages[*at].is_code() && has_space(word);
         match word {
-            b";" if before.iter().any(|it| is_among(it, "-exec -execdir -ok -okdir")) => false,
+            b";" if before.iter().any(|earlier| is_among(earlier, "-exec -execdir -ok -okdir")) => {
+                false
+            }
             // This is the delimiter in `cut -d '|' -f 1`.
             b"|" | b";" | b"&" => next.is_some_and(|next| {
-                is_command(next.split(|it| *it == b' ').next().unwrap_or_default())
+                is_command(next.split(|byte| *byte == b' ').next().unwrap_or_default())
             }),
             _ if is_code_of_a_shell => false,
             _ if is_escaped(before, word) || reads_exported_variable(word) => true,
             _ => starts_as_code(word) || !is_own_language(before, word) && has_code(before, word),
         }
     });
+
     let is_loose = |at: &usize| !usages[*at].is_code() && is_loose(&words[..*at], words[*at]);
     code.map(Doubt::Code).or_else(|| (1..words.len()).find(is_loose).map(Doubt::Loose))
 }
@@ -81,18 +86,22 @@ pub fn to_script(command: &[Vec<u8>], syntax: &Syntax) -> Vec<u8> {
     command.iter().map(quote).collect::<Vec<_>>().join(&b' ')
 }
 
+/// Returns whether GNU parallel's shell would split, drop or change a word that is not code.
 fn is_loose(before: &[&[u8]], word: &[u8]) -> bool {
-    let takes_text = |it: &&[u8]| is_among(program(it), INTERPRETERS) || *it == b"printf";
+    let takes_text =
+        |earlier: &&[u8]| is_among(program(earlier), INTERPRETERS) || *earlier == b"printf";
     let is_text = before.iter().any(takes_text) || is_among(before[before.len() - 1], "-c -e");
+
     let start = word.split(|byte| *byte == HOLE).next().unwrap_or_default();
     let is_file = Path::new(OsStr::from_bytes(start))
         .ancestors()
-        .any(|it| has_space(it.as_os_str().as_bytes()) && it.exists());
+        .any(|path| has_space(path.as_os_str().as_bytes()) && path.exists());
     let is_split = match program(before[0]) {
         // It joins its arguments again, with one space.
-        b"echo" => word.windows(2).any(|it| it == b"  ") || word.contains(&b'\t'),
+        b"echo" => word.windows(2).any(|pair| pair == b"  ") || word.contains(&b'\t'),
         _ => has_space(word) && !is_file,
     };
+
     word.is_empty() || !is_text && (is_split || word.starts_with(b"#") || word.contains(&b'\\'))
 }
 
@@ -109,9 +118,10 @@ fn starts_as_code(word: &[u8]) -> bool {
 
 /// Finds the backslashes that protect something from GNU parallel's shell.
 fn is_escaped(before: &[&[u8]], word: &[u8]) -> bool {
-    let is_file_pattern = before.last().is_some_and(|it| is_among(it, FILE_PATTERN_OPTIONS));
+    let is_file_pattern =
+        before.last().is_some_and(|option| is_among(option, FILE_PATTERN_OPTIONS));
     let escaped: &[u8] = if is_file_pattern { b"\\ *?" } else { b"\\ " };
-    word.windows(2).any(|it| it[0] == b'\\' && escaped.contains(&it[1]))
+    word.windows(2).any(|pair| pair[0] == b'\\' && escaped.contains(&pair[1]))
 }
 
 /// Even in the code of `sed` or `awk`, such a name is likely meant for the shell.
@@ -125,12 +135,13 @@ fn reads_exported_variable(word: &[u8]) -> bool {
 
 /// Returns whether the program reads the word with rules of its own.
 fn is_own_language(before: &[&[u8]], word: &[u8]) -> bool {
-    let is_interpreted = before.iter().any(|it| is_among(program(it), INTERPRETERS));
+    let is_interpreted = before.iter().any(|earlier| is_among(program(earlier), INTERPRETERS));
     let is_path = word.starts_with(b"~/") || starts_with_variable(word) || is_glob_of_input(word);
     let has_space = has_space(word);
     is_interpreted && (has_space || !is_path) || has_space && is_value_of_option(before)
 }
 
+/// Returns whether a word has an expansion, an operator or a glob of the shell.
 fn has_code(before: &[&[u8]], word: &[u8]) -> bool {
     let has = |bytes: &[u8]| word.iter().any(|byte| bytes.contains(byte));
     let expands = word.starts_with(b"~/")
@@ -139,23 +150,25 @@ fn has_code(before: &[&[u8]], word: &[u8]) -> bool {
     if expands || word.ends_with(b";") || is_glob_of_input(word) {
         return true;
     }
+
     let name = word.split(|byte| *byte == b'=').next().unwrap_or_default();
     let is_several_words = word.starts_with(b"-") && name.contains(&b' ')
-        || word.split(|byte| *byte == b' ').filter(|it| it.contains(&HOLE)).count() > 1
+        || word.split(|byte| *byte == b' ').filter(|part| part.contains(&HOLE)).count() > 1
             && !is_among(program(before[0]), "echo printf");
     let is_value = is_value_of_option(before) || word.starts_with(b"--") && name.len() < word.len();
-    let is_url = word.windows(3).any(|it| it == b"://");
+    let is_url = word.windows(3).any(|window| window == b"://");
     let is_quoted_value =
         matches!(word[name.len()..], [b'=', first @ (b'"' | b'\''), .., last] if first == last);
     // ImageMagick's `a.gif[0]` ends with the bracket.
     let is_glob = has(b"?[") && has(b"./") && !has(b" %") && !word.ends_with(b"]");
+
     is_several_words
         || is_quoted_value && !name.contains(&b' ')
         || !is_value && !is_url && (has(b"|&;<>*") || is_glob || has_brace_list(word))
 }
 
 fn is_value_of_option(before: &[&[u8]]) -> bool {
-    before.last().is_some_and(|it| it.starts_with(b"-")) && program(before[0]) != b"echo"
+    before.last().is_some_and(|last| last.starts_with(b"-")) && program(before[0]) != b"echo"
 }
 
 fn starts_with_variable(text: &[u8]) -> bool {
@@ -171,7 +184,7 @@ fn is_glob_of_input(word: &[u8]) -> bool {
 fn has_brace_list(word: &[u8]) -> bool {
     word.split(|byte| *byte == b'{').skip(1).any(|rest| {
         let inside = rest.iter().position(|byte| *byte == b'}').map_or(&[][..], |end| &rest[..end]);
-        let is_list = inside.contains(&b',') || inside.windows(2).any(|it| it == b"..");
+        let is_list = inside.contains(&b',') || inside.windows(2).any(|pair| pair == b"..");
         is_list && !inside.iter().any(|byte| b" \"".contains(byte))
     })
 }

@@ -20,7 +20,7 @@ impl Label {
         let pieces = parse_word(text, syntax);
         pieces
             .iter()
-            .try_for_each(|it| it.values(&Vec::new(), &Values::new(&[], 1, 1)).map(drop))?;
+            .try_for_each(|piece| piece.values(&Vec::new(), &Values::new(&[], 1, 1)).map(drop))?;
         Ok(Self(pieces))
     }
 
@@ -49,6 +49,7 @@ impl Label {
         let mut texts = Vec::new();
         for row in values.rows {
             let parts = self.0.iter().map(|piece| piece.values(row, &values).unwrap_or_default());
+
             let parts = Vec::from_iter(parts);
             // A piece has no value beyond the end of a batch.
             texts.extend((0..parts.iter().map(Vec::len).max().unwrap_or(0)).filter_map(|column| {

@@ -103,7 +103,7 @@ impl Template {
         let start = [shell.unwrap_or(DEFAULT_SHELL), "-c"].into_iter().filter(|_| is_one_script);
         let start = start.map(|word| vec![Piece::Text(word.into())]);
         let mut parsed: Vec<_> =
-            start.chain(command.iter().map(|it| parse_word(it, syntax))).collect();
+            start.chain(command.iter().map(|word| parse_word(word, syntax))).collect();
         let given = parsed.len();
         let is_appended = !syntax.ignores_input && parsed.iter().flatten().all(Piece::is_text);
         match (is_appended, is_one_script) {
@@ -111,12 +111,16 @@ impl Template {
             (true, false) => parsed.push(vec![Piece::INPUT]),
             (false, _) => {}
         }
+
         let columns = parsed.iter().flatten().map(Piece::columns).max().unwrap_or(1);
-        let uses_input = parsed.iter().flatten().any(|it| matches!(it, Piece::Input(..)));
-        let counts_inputs =
-            parsed.iter().flatten().any(|it| matches!(it, Piece::Input(Column::OfBatch(_), _)));
+        let uses_input = parsed.iter().flatten().any(|piece| matches!(piece, Piece::Input(..)));
+        let counts_inputs = parsed
+            .iter()
+            .flatten()
+            .any(|piece| matches!(piece, Piece::Input(Column::OfBatch(_), _)));
         let texts: Vec<Vec<u8>> = parsed.iter().map(|pieces| with_holes(pieces)).collect();
         let texts: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
+
         let splits_columns = syntax.splits_columns;
         let word = |(index, (pieces, usage)): (usize, (Vec<Piece>, Usage))| {
             match usage.script_of.filter(|_| index < given) {
@@ -130,12 +134,15 @@ impl Template {
         };
         let words: Vec<_> =
             parsed.into_iter().zip(shells::usages(&texts)).enumerate().map(word).collect();
-        let refusal = match syntax.ignores_input {
-            true => uses_input.then_some(Refusal::NoInput),
-            false => is_appended.then(|| refusal_of_appending(&words)).flatten(),
+
+        let refusal = if syntax.ignores_input {
+            uses_input.then_some(Refusal::NoInput)
+        } else {
+            is_appended.then(|| refusal_of_appending(&words)).flatten()
         };
         let repeats_spaces = syntax.counts_across_batch && words.iter().any(Word::repeats_spaces);
         let refusal = refusal.or_else(|| repeats_spaces.then_some(Refusal::RepeatedSpace));
+
         Self { words, is_one_script, splits_columns, refusal, columns, counts_inputs }
     }
 
@@ -156,7 +163,9 @@ impl Template {
         });
         let inputs = pieces.filter(|piece| matches!(piece, Piece::Input(..)));
         inputs
-            .filter_map(|it| it.values(values.rows.first()?, &values).ok()?.into_iter().next())
+            .filter_map(|piece| {
+                piece.values(values.rows.first()?, &values).ok()?.into_iter().next()
+            })
             .collect()
     }
 
@@ -204,26 +213,30 @@ impl Template {
     /// Fills in the values. Fails if the command would not receive one of them as data.
     pub fn expand(&self, values: Values<'_>) -> Result<Expanded, Invalid> {
         self.refusal.map_or(Ok(()), Err)?;
+
         let mut words = Vec::new();
         let mut variables = Vec::new();
         for word in &self.words {
             match word {
                 Word::Ordinary(pieces, usage) => {
-                    words.extend(self.expand_ordinary(pieces, *usage, values, |_, it| it)?);
+                    words.extend(self.expand_ordinary(pieces, *usage, values, |_, bytes| bytes)?);
                 }
                 Word::Script(word) => words.push(word.expand(values, &mut variables)?),
             }
         }
+
         Ok(Expanded { words: words.into_iter().map(OsString::from_vec).collect(), variables })
     }
 
     /// Like [`Self::expand`], as a line that does the same in a shell.
     pub fn show(&self, values: Values<'_>) -> Result<Vec<u8>, Invalid> {
         self.refusal.map_or(Ok(()), Err)?;
+
         let quote = |piece: &Piece, bytes: Vec<u8>| match piece {
             Piece::Text(_) => place::quote_text(&bytes),
             _ => Quoting::None.literal(&bytes),
         };
+
         let mut words = Vec::new();
         for word in &self.words {
             match word {
@@ -234,6 +247,7 @@ impl Template {
                 }
             }
         }
+
         Ok(words.join(&b' '))
     }
 
@@ -249,6 +263,7 @@ impl Template {
         if count > 1 && !usage.repeats {
             return Err(Refusal::NotRepeatable.into());
         }
+
         let splits = self.splits(pieces, usage);
         let mut words = Vec::new();
         for row in values.rows.iter().take(count) {
@@ -268,9 +283,11 @@ impl Template {
             }
             words.extend(word);
         }
+
         Ok(words)
     }
 
+    /// Returns whether each column of an input becomes a word of its own.
     fn splits(&self, pieces: &[Piece], usage: Usage) -> bool {
         usage.repeats && (self.splits_columns || pieces.len() == 1)
     }
@@ -285,6 +302,7 @@ fn has_space(word: &[u8]) -> bool {
     word.iter().any(u8::is_ascii_whitespace)
 }
 
+/// Returns the text of a word, with a [`HOLE`] for each replacement string.
 fn with_holes(pieces: &[Piece]) -> Vec<u8> {
     let bytes = |piece: &Piece| match piece {
         Piece::Text(text) => text.clone(),
@@ -301,7 +319,7 @@ fn refusal_of_appending(words: &[Word]) -> Option<Refusal> {
             matches!(role, Some(Role::Comment | Role::Program)).then_some(Refusal::NoPlaceAtEnd)
         }
         [.., Word::Script(ScriptWord { script, .. }), _] => {
-            let reads_name = script.text.windows(2).any(|it| matches!(it, b"$0" | b"{0"));
+            let reads_name = script.text.windows(2).any(|pair| matches!(pair, b"$0" | b"{0"));
             (script.reads_arguments && !reads_name).then_some(Refusal::TakenAsName)
         }
         _ => None,

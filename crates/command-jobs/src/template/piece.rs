@@ -18,7 +18,7 @@ pub(super) enum Piece {
     Refused(Invalid),
 }
 
-/// A number counts from 1, or from the end if it is negative.
+/// Which column a replacement string takes. A number counts from 1, or from the end if negative.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Column {
     All,
@@ -26,7 +26,7 @@ pub(super) enum Column {
     OfBatch(i32),
 }
 
-/// The numbers count extensions.
+/// Which part of a path a replacement string takes. The numbers count extensions.
 #[derive(Clone, Debug)]
 pub(super) enum Part {
     Path { without: usize },
@@ -68,13 +68,13 @@ impl Piece {
             Self::Text(text) => vec![text.clone()],
             Self::Sequence => vec![values.sequence.to_string().into()],
             Self::Slot => vec![values.slot.to_string().into()],
-            Self::Input(Column::All, part) => row.iter().map(|it| part.of(it)).collect(),
+            Self::Input(Column::All, part) => row.iter().map(|value| part.of(value)).collect(),
             Self::Input(Column::OfInput(column), part) => {
-                vec![nth(row.iter(), *column).map(|it| part.of(it)).unwrap_or_default()]
+                vec![nth(row.iter(), *column).map(|value| part.of(value)).unwrap_or_default()]
             }
             Self::Input(Column::OfBatch(column), part) => {
                 nth(values.batch.iter().flatten(), *column)
-                    .map(|it| part.of(it))
+                    .map(|value| part.of(value))
                     .into_iter()
                     .collect()
             }
@@ -88,17 +88,19 @@ impl Piece {
         if text.starts_with(replace.as_bytes()) {
             return Some((Self::INPUT, replace.len()));
         }
+
         let inside = text.strip_prefix(b"{")?;
         if let Some(code) = inside.strip_prefix(b"=").filter(|_| syntax.strings >= Strings::Edits) {
-            let length = code.windows(2).position(|it| it == b"=}")?;
+            let length = code.windows(2).position(|pair| pair == b"=}")?;
             return Some((Self::parse_perl(&code[..length], syntax), length + 4));
         }
-        let length = inside.iter().position(|byte| *byte == b'}').filter(|it| *it > 0)?;
+
+        let length = inside.iter().position(|byte| *byte == b'}').filter(|length| *length > 0)?;
         Some((Self::parse(std::str::from_utf8(&inside[..length]).ok()?, syntax)?, length + 2))
     }
 
     fn parse_perl(code: &[u8], syntax: &Syntax) -> Self {
-        let digits = code.iter().take_while(|it| it.is_ascii_digit() || **it == b'-').count();
+        let digits = code.iter().take_while(|byte| byte.is_ascii_digit() || **byte == b'-').count();
         let column = Column::parse(&String::from_utf8_lossy(&code[..digits]), syntax);
         match column.zip(Substitution::parse_all(&code[digits..])) {
             Some((column, edits)) => Self::Input(column, Part::Edited(edits)),
@@ -120,6 +122,7 @@ impl Piece {
             _ if syntax.replace.is_some() && inside.parse::<i32>().is_ok() => return None,
             _ => {}
         }
+
         // A name can contain what starts a suffix, so the longest name wins.
         let ends = inside.char_indices().map(|(at, _)| at).chain([inside.len()]);
         let found = ends.rev().find_map(|end| {
@@ -132,10 +135,11 @@ impl Piece {
 
 /// Returns why braces that are no replacement string cannot be taken as text.
 fn refusal(inside: &str, syntax: &Syntax) -> Option<Invalid> {
-    let suffix = inside.trim_start_matches(|it: char| it.is_ascii_digit());
+    let suffix = inside.trim_start_matches(|character: char| character.is_ascii_digit());
     if syntax.strings == Strings::Plus && suffix == "##" {
         return Some(Invalid::new("Althing lacks `{##}`").hint("count the inputs with `wc -l`"));
     }
+
     let is_plus = suffix.starts_with([':', '^', '#', '%', '/', '+'])
         || matches!(suffix, "," | ",," | "choose_k" | "uniq" | "slot" | "host" | "sshlogin");
     if syntax.strings == Strings::Plus && is_plus {
@@ -143,9 +147,10 @@ fn refusal(inside: &str, syntax: &Syntax) -> Option<Invalid> {
             "write a substitution, as in {= s/_R1/_R2/ =}, or use bash: 'f={}; tool \"${f:2}\"'",
         ));
     }
+
     let name = inside.trim_end_matches(['.', '/']);
     let is_name = name.starts_with(char::is_alphabetic)
-        && name.chars().all(|it| it.is_alphanumeric() || "_-".contains(it));
+        && name.chars().all(|character| character.is_alphanumeric() || "_-".contains(character));
     (is_name && !syntax.names.is_empty() && syntax.replace.is_none()).then(|| {
         let names = printable_truncated(syntax.names.join("`, `").as_bytes(), 300);
         Invalid::new(format!("there is no column `{name}`"))
@@ -164,10 +169,11 @@ impl Column {
         if text.is_empty() {
             return Some(Self::All);
         }
+
         let exact = syntax.names.iter().position(|name| name == text);
         let named =
-            exact.or_else(|| syntax.names.iter().position(|it| it.eq_ignore_ascii_case(text)));
-        match (text.parse().ok().filter(|it| *it != 0), named) {
+            exact.or_else(|| syntax.names.iter().position(|name| name.eq_ignore_ascii_case(text)));
+        match (text.parse().ok().filter(|number| *number != 0), named) {
             (Some(number), _) if syntax.counts_across_batch => Some(Self::OfBatch(number)),
             (Some(number), _) => Some(Self::OfInput(number)),
             (None, named) => Some(Self::OfInput(i32::try_from(named? + 1).ok()?)),
@@ -180,6 +186,7 @@ impl Part {
         let dots_max = if strings >= Strings::Edits { 3 } else { 1 };
         let start = suffix.trim_end_matches('.');
         let dots = Some(suffix.len() - start.len()).filter(|dots| *dots <= dots_max);
+
         match (start, dots, strings) {
             ("", Some(without), _) => Some(Self::Path { without }),
             ("/", Some(without), _) => Some(Self::FileName { without }),
@@ -196,8 +203,9 @@ impl Part {
     fn parse_like_bash(suffix: &str) -> Option<Self> {
         let text = suffix.trim_start_matches(['%', '#', '/']);
         let (old, new) = text.split_once('/').unwrap_or((text, ""));
-        let is_plain = |it: char| it.is_alphanumeric() || "_-./".contains(it);
+        let is_plain = |character: char| character.is_alphanumeric() || "_-./".contains(character);
         let escaped = |text: &str| text.replace('.', r"\.");
+
         let code = match &suffix[..suffix.len() - text.len()] {
             _ if text.is_empty() || !text.chars().all(is_plain) => return None,
             "%" | "%%" => format!("s:{}$::", escaped(text)),
@@ -206,17 +214,21 @@ impl Part {
             "//" if text.contains('/') => format!("s:{}:{new}:g", escaped(old)),
             _ => return None,
         };
+
         Substitution::parse_all(code.as_bytes()).map(Self::Edited)
     }
 
+    /// Returns this part of `path`.
     fn of(&self, path: &[u8]) -> Vec<u8> {
         let last_slash = |path: &[u8]| path.iter().rposition(|byte| *byte == b'/');
         let name = last_slash(path).map_or(0, |slash| slash + 1);
+
         // A name with fewer extensions keeps all of them.
         let dot = |count: usize| {
             let mut dots = (name..path.len()).rev().filter(|at| path[*at] == b'.');
             count.checked_sub(1).and_then(|index| dots.nth(index)).unwrap_or(path.len())
         };
+
         let part = match self {
             Self::Path { without } => &path[..dot(*without)],
             Self::FileName { without } => &path[name..dot(*without)],
@@ -227,9 +239,10 @@ impl Part {
                 last_slash(path).map_or(&b"."[..], |slash| without_final_slashes(&path[..=slash]))
             }
             Self::Edited(edits) => {
-                return edits.iter().fold(path.to_vec(), |it, edit| edit.apply(&it));
+                return edits.iter().fold(path.to_vec(), |text, edit| edit.apply(&text));
             }
         };
+
         part.to_vec()
     }
 }
@@ -252,8 +265,9 @@ pub(super) fn parse_word(word: &[u8], syntax: &Syntax) -> Vec<Piece> {
         // In curl's `%{URL}`, only the exact name of a column is one.
         let is_format = text.ends_with(b"%")
             && after.first().is_some_and(u8::is_ascii_alphabetic)
-            && !syntax.names.iter().any(|it| after.starts_with(it.as_bytes()));
+            && !syntax.names.iter().any(|name| after.starts_with(name.as_bytes()));
         let is_text = *first == b'{' && (is_variable || is_format);
+
         match Piece::parse_start(rest, syntax).filter(|_| !is_text) {
             Some((piece, length)) => {
                 pieces.extend((!text.is_empty()).then(|| Piece::Text(std::mem::take(&mut text))));
@@ -266,6 +280,7 @@ pub(super) fn parse_word(word: &[u8], syntax: &Syntax) -> Vec<Piece> {
             }
         }
     }
+
     if !text.is_empty() || pieces.is_empty() {
         pieces.push(Piece::Text(text));
     }

@@ -92,7 +92,7 @@ impl Quoting {
             Self::None if has_only(value, b"-_.+/") => value.to_vec(),
             Self::None => [b"'", &Self::Single.literal(value)[..], b"'"].concat(),
             Self::Single => {
-                value.split(|it| *it == b'\'').collect::<Vec<_>>().join(&br#"'"'"'"#[..])
+                value.split(|byte| *byte == b'\'').collect::<Vec<_>>().join(&br#"'"'"'"#[..])
             }
             Self::DollarSingle => escaped(b"\\'"),
             Self::Double => escaped(b"\\\"$`"),
@@ -133,7 +133,8 @@ impl Accepts {
 }
 
 fn is_plain(value: &[u8]) -> bool {
-    let is_plain = |it: char| it.is_alphanumeric() || "_-./,:@%+=".contains(it);
+    let is_plain =
+        |character: char| character.is_alphanumeric() || "_-./,:@%+=".contains(character);
     std::str::from_utf8(value).is_ok_and(|text| !text.is_empty() && text.chars().all(is_plain))
 }
 
@@ -143,7 +144,8 @@ fn is_number(value: &[u8]) -> bool {
         text.first().is_none_or(u8::is_ascii_digit)
             && text.iter().all(|byte| byte.is_ascii_alphanumeric() || b".#".contains(byte))
     };
-    !value.trim_ascii().is_empty() && value.split(|it| b" +-*/%()<>".contains(it)).all(is_literal)
+    !value.trim_ascii().is_empty()
+        && value.split(|byte| b" +-*/%()<>".contains(byte)).all(is_literal)
 }
 
 impl From<Refusal> for Invalid {

@@ -36,7 +36,7 @@ impl Script {
         let mut reader = Reader::new(&text, is_minimal);
         reader.commands(End::Text);
         if reader.is_unclear {
-            reader.narrow(0..text.len(), Accepts::Nothing(Refusal::Unclear));
+            reader.restrict(0..text.len(), Accepts::Nothing(Refusal::Unclear));
         }
         let Reader { places, reads_arguments, .. } = reader;
         Self { text, places, reads_arguments }
@@ -104,10 +104,13 @@ impl Reader<'_> {
                     continue;
                 }
             };
+
             self.end_command(&mut list);
             self.skip(1);
             match (separator, list.open.last()) {
-                (Some(b'\n'), _) => list.documents.drain(..).for_each(|it| self.document(&it)),
+                (Some(b'\n'), _) => {
+                    list.documents.drain(..).for_each(|document| self.document(&document))
+                }
                 (Some(b'('), _) => list.open.push(Block::Subshell),
                 (Some(b')'), Some(Block::Subshell)) => drop(list.open.pop()),
                 (None, _) | (Some(b')'), None) => {
@@ -125,6 +128,7 @@ impl Reader<'_> {
         let before = (self.at, self.is_unclear);
         self.skip(2);
         self.arithmetic(b'(', b')');
+
         let is_closed = self.eat(b")");
         if is_closed {
             self.claim(&(before.0..self.at), &Role::Single);
@@ -139,10 +143,12 @@ impl Reader<'_> {
         let source = &self.text[word.range.clone()];
         let is_descriptor =
             source.iter().all(u8::is_ascii_digit) && matches!(self.rest(), [b'<' | b'>', ..]);
+
         let names_function = matches!(&command.words[..], [only] if only.text == b"function");
         if names_function {
             command.words.clear();
         }
+
         if source.is_empty() {
             self.is_unclear = true;
             self.skip(1);
@@ -156,7 +162,7 @@ impl Reader<'_> {
             self.restrict_subscript(&word);
             self.claim(&word.range, &Role::Single);
         } else if is_assignment(&as_letters(source)) {
-            self.narrow(word.range.clone(), Accepts::Nothing(Refusal::InName));
+            self.restrict(word.range.clone(), Accepts::Nothing(Refusal::InName));
             self.claim(&word.range, &Role::Single);
         } else if !is_among(source, KEYWORDS) {
             command.words.push(word);
@@ -168,6 +174,7 @@ impl Reader<'_> {
         let start = self.at;
         let mut words = Vec::new();
         let mut first_operator = None;
+
         while !self.rest().is_empty() {
             let word = self.word();
             match &self.text[word.range.clone()] {
@@ -180,30 +187,33 @@ impl Reader<'_> {
                 _ => words.push(word),
             }
         }
+
         for pair in words.windows(2) {
             for (operator, operand) in [(&pair[0], &pair[1]), (&pair[1], &pair[0])] {
                 if is_among(&operator.text, "-eq -ne -lt -le -gt -ge") {
-                    self.narrow_unclaimed(operand.range.clone(), Accepts::Number);
+                    self.restrict_unclaimed(operand.range.clone(), Accepts::Number);
                 }
             }
             if pair[0].text == b"-v" {
-                self.narrow_unclaimed(pair[1].range.clone(), Accepts::Plain);
+                self.restrict_unclaimed(pair[1].range.clone(), Accepts::Plain);
             }
         }
+
         if let Some(operator) = first_operator.filter(|_| self.is_minimal) {
-            self.narrow_unclaimed(operator..self.at, Accepts::Nothing(Refusal::BashSyntax));
+            self.restrict_unclaimed(operator..self.at, Accepts::Nothing(Refusal::BashSyntax));
         }
         self.claim(&(start..self.at), &Role::Single);
     }
 
     fn redirection(&mut self, command: &mut Command) {
         let start = self.at;
-        let operator = REDIRECTIONS.into_iter().find(|it| self.eat(it.as_bytes()));
+        let operator = REDIRECTIONS.into_iter().find(|operator| self.eat(operator.as_bytes()));
         self.skip_blanks();
         let Word { range, text } = self.word();
+
         match operator.unwrap_or_default() {
             operator @ ("<<" | "<<-") => {
-                self.narrow(range.clone(), Accepts::Nothing(Refusal::LiteralDocument));
+                self.restrict(range.clone(), Accepts::Nothing(Refusal::LiteralDocument));
                 let strips_tabs = operator == "<<-";
                 let expands = self.text[range.clone()] == text;
                 let document = Document { delimiter: text, strips_tabs, expands };
@@ -211,10 +221,11 @@ impl Reader<'_> {
             }
             "<<<" => command.here_strings.push(range.clone()),
             // Bash expands this word twice.
-            ">&" => self.narrow(range.clone(), Accepts::Plain),
+            ">&" => self.restrict(range.clone(), Accepts::Plain),
             "&>" | "&>>" => drop(command.split_at.get_or_insert(start)),
             _ => {}
         }
+
         self.claim(&range, &Role::Single);
     }
 
@@ -222,30 +233,34 @@ impl Reader<'_> {
     fn end_command(&mut self, list: &mut List) {
         let Command { words, documents, here_strings, split_at } =
             std::mem::take(&mut list.command);
+
         let texts: Vec<&[u8]> = words.iter().map(|word| &word.text[..]).collect();
         match &texts[..] {
             [b"case", _, ..] => list.open.push(Block::Case),
-            [b"esac", ..] => drop(list.open.pop_if(|it| *it == Block::Case)),
+            [b"esac", ..] => drop(list.open.pop_if(|block| *block == Block::Case)),
             [b"printf", b"%q" | b"%q ", ..] => {
                 self.escaped.push(words[0].range.start..words[words.len() - 1].range.end);
             }
             [b"declare" | b"local" | b"typeset", [b'-', options @ ..], names @ ..]
                 if options.contains(&b'A') =>
             {
-                self.maps.extend(names.iter().map(|it| variable_name(it).to_vec()));
+                self.maps.extend(names.iter().map(|name| variable_name(name).to_vec()));
             }
             _ => {}
         }
+
         for (index, (word, usage)) in words.iter().zip(shells::usages(&texts)).enumerate() {
             // The elements of an array are never parsed again.
             if word.text.ends_with(b"=()") {
-                self.narrow_unclaimed(word.range.clone(), usage.accepts);
+                self.restrict_unclaimed(word.range.clone(), usage.accepts);
             } else {
-                self.narrow_parsed(word.range.clone(), usage.accepts);
+                self.restrict_parsed(word.range.clone(), usage.accepts);
             }
-            if self.is_minimal && split_at.is_some_and(|it| it < word.range.start) {
-                self.narrow(word.range.clone(), Accepts::Nothing(Refusal::BashSyntax));
+
+            if self.is_minimal && split_at.is_some_and(|split| split < word.range.start) {
+                self.restrict(word.range.clone(), Accepts::Nothing(Refusal::BashSyntax));
             }
+
             let role = match index {
                 0 => Role::Program,
                 _ if usage.repeats && !is_among(texts[0], UNREPEATABLE) => {
@@ -255,9 +270,10 @@ impl Reader<'_> {
             };
             self.claim(&word.range, &role);
         }
+
         let is_code = shells::runs_its_input(&texts);
         for range in here_strings.into_iter().filter(|_| is_code) {
-            self.narrow_parsed(range, Accepts::Plain);
+            self.restrict_parsed(range, Accepts::Plain);
         }
         list.documents.extend(documents);
     }
@@ -267,28 +283,35 @@ impl Reader<'_> {
         let start = self.at;
         let mut end = self.text.len();
         let mut is_continued = false;
+
         for line in self.rest().split_inclusive(|byte| *byte == b'\n') {
             let line_start = self.at;
             self.skip(line.len());
             let line = line.strip_suffix(b"\n").unwrap_or(line);
-            let tabs = line.iter().take_while(|it| **it == b'\t' && document.strips_tabs).count();
+            let tabs =
+                line.iter().take_while(|byte| **byte == b'\t' && document.strips_tabs).count();
             if !is_continued && line[tabs..] == document.delimiter {
                 end = line_start;
                 break;
             }
-            let backslashes = line.iter().rev().take_while(|it| **it == b'\\').count();
+            let backslashes = line.iter().rev().take_while(|byte| **byte == b'\\').count();
             is_continued = document.expands && backslashes % 2 == 1;
         }
-        self.within(start..end, |reader| match document.expands {
-            true => reader.expanding(None, &mut Vec::new()),
-            false => reader.refuse(start..end, Refusal::LiteralDocument),
+
+        self.within(start..end, |reader| {
+            if document.expands {
+                reader.expanding(None, &mut Vec::new())
+            } else {
+                reader.refuse(start..end, Refusal::LiteralDocument)
+            }
         });
         // Its reader is often a shell or an interpreter, at once or through a pipe or a file.
-        self.narrow_unclaimed(start..end, Accepts::Plain);
+        self.restrict_unclaimed(start..end, Accepts::Plain);
         self.claim(&(start..end), &Role::Single);
     }
 }
 
+/// Replaces each [`HOLE`] with a letter, to see what the word could become.
 fn as_letters(word: &[u8]) -> Vec<u8> {
     word.iter().map(|byte| if *byte == HOLE { b'a' } else { *byte }).collect()
 }

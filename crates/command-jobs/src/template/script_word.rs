@@ -27,6 +27,7 @@ impl ScriptWord {
     pub(super) fn new(pieces: Vec<Piece>, start: &[&[u8]], splits_columns: bool) -> Self {
         let (shell, wrappers) = start.split_last().expect("there is a shell");
         let script = Script::read(with_holes(&pieces), shells::is_minimal(shell));
+
         let mut at = 0;
         let mut holes = BTreeMap::new();
         for piece in pieces {
@@ -34,6 +35,7 @@ impl ScriptWord {
             holes.extend((!piece.is_text()).then_some((at, piece)));
             at += length;
         }
+
         // These two keep the environment, and would edit the values inside the script.
         let edits = |word: &&[u8]| shells::is_among(shells::program(word), "find xargs");
         let sets_variables = !wrappers.is_empty() && !wrappers.iter().any(edits);
@@ -50,6 +52,7 @@ impl ScriptWord {
         if self.sets_variables {
             return Ok(writer.with_assignments());
         }
+
         environment.extend(writer.variables.into_iter().map(|(n, v)| (n, OsString::from_vec(v))));
         Ok(writer.text)
     }
@@ -57,8 +60,9 @@ impl ScriptWord {
     /// Returns the replacement strings in the place of a program, without quotes.
     pub(super) fn programs(&self) -> Vec<&Piece> {
         let places = self.script.places.iter();
-        let programs =
-            places.filter(|(_, it)| it.role == Some(Role::Program) && it.quoting == Quoting::None);
+        let programs = places.filter(|(_, place)| {
+            place.role == Some(Role::Program) && place.quoting == Quoting::None
+        });
         programs.filter_map(|(at, _)| self.pieces.get(at)).collect()
     }
 
@@ -148,6 +152,7 @@ impl Writer<'_> {
                 repeated.insert(word.start, word.end);
             }
         }
+
         let mut at = range.start;
         while at < range.end {
             if let Some(end) = repeated.get(&at) {
@@ -177,14 +182,17 @@ impl Writer<'_> {
         if *role == Role::Comment {
             return Ok(());
         }
+
         let mut columns = piece.values(row, &values)?;
         columns.iter().try_for_each(|column| place.accepts.check(column))?;
         if piece.repeats() && values.rows.len() > 1 {
             return Err(Refusal::NotRepeatable.into());
         }
+
         if !self.word.splits(role) || place.quoting != Quoting::None {
             columns = vec![columns.join(&b' ')];
         }
+
         for (index, value) in columns.into_iter().enumerate() {
             self.text.extend((index > 0).then_some(b' '));
             let is_syntax = place.quoting == Quoting::None
@@ -194,6 +202,7 @@ impl Writer<'_> {
                 self.write_literal(&value, place.quoting, is_before_redirection);
                 continue;
             };
+
             let name = format!("ALTHING_VALUE_{}", earlier + self.variables.len() + 1);
             self.text.extend(place.quoting.reference(&name).bytes());
             self.variables.push((name, value));
@@ -203,9 +212,10 @@ impl Writer<'_> {
 
     /// Empty quotes keep a value from extending the name in `$x{}`, or being the number in `{}>`.
     fn write_literal(&mut self, value: &[u8], quoting: Quoting, is_before_redirection: bool) {
-        let before = self.text.iter().rfind(|it| !it.is_ascii_alphanumeric() && **it != b'_');
+        let before = self.text.iter().rfind(|byte| !byte.is_ascii_alphanumeric() && **byte != b'_');
         let is_number = value.iter().all(u8::is_ascii_digit) && quoting == Quoting::None;
         let expands = matches!(quoting, Quoting::None | Quoting::Double);
+
         if expands && before == Some(&b'$') || is_number && is_before_redirection {
             self.text.extend(b"\"\"");
         }
@@ -219,8 +229,8 @@ impl Writer<'_> {
 fn reads_only_text(before: &[u8], after: &[u8]) -> bool {
     let mut words = before.rsplit(u8::is_ascii_whitespace);
     let start = words.next().unwrap_or_default();
-    let previous = words.find(|it| !it.is_empty());
-    let is_in_braces = start.iter().rfind(|it| b"{}".contains(it)) == Some(&b'{');
+    let previous = words.find(|word| !word.is_empty());
+    let is_in_braces = start.iter().rfind(|byte| b"{}".contains(byte)) == Some(&b'{');
     is_in_braces && (start.ends_with(b"..") || after.starts_with(b".."))
         || start == b"~"
         || previous == Some(b"=~")

@@ -43,6 +43,7 @@ pub(super) fn usages(words: &[&[u8]]) -> Vec<Usage> {
         if usages[at] != DATA {
             continue;
         }
+
         let name = program(word);
         let rest = &words[at + 1..];
         let after = &mut usages[at + 1..];
@@ -61,6 +62,7 @@ pub(super) fn usages(words: &[&[u8]]) -> Vec<Usage> {
             mark_variables(name, rest, after);
         }
     }
+
     usages
 }
 
@@ -103,7 +105,7 @@ fn script_index(start: &[&[u8]], rest: &[&[u8]]) -> Option<usize> {
         Some(options + operand).filter(|index| *index < rest.len() && flags.contains(&b'c'))
     };
     // A container's image stands between its entry point and the shell's options.
-    let is_entry_point = start.iter().rev().take(2).any(|it| it.starts_with(b"--entrypoint"));
+    let is_entry_point = start.iter().rev().take(2).any(|word| word.starts_with(b"--entrypoint"));
     if is_entry_point { (0..rest.len()).find_map(script) } else { script(0) }
 }
 
@@ -118,7 +120,7 @@ fn shell_options(arguments: &[&[u8]]) -> (usize, Vec<u8>) {
             [b'-', b'-', ..] => 1,
             [b'-' | b'+', letters @ ..] if letters.iter().all(u8::is_ascii_alphabetic) => {
                 flags.extend(letters);
-                1 + letters.iter().filter(|it| matches!(it, b'o' | b'O')).count()
+                1 + letters.iter().filter(|letter| matches!(letter, b'o' | b'O')).count()
             }
             _ => break,
         };
@@ -130,9 +132,10 @@ fn shell_options(arguments: &[&[u8]]) -> (usize, Vec<u8>) {
 fn code_option_index(name: &[u8], arguments: &[&[u8]]) -> Option<usize> {
     // Later options are those of the wrapped program.
     let own = match name {
-        b"flock" => arguments.iter().take_while(|it| is_flock_option(it)).count() + 2,
+        b"flock" => arguments.iter().take_while(|argument| is_flock_option(argument)).count() + 2,
         _ => arguments.len(),
     };
+
     let index = arguments.iter().take(own).enumerate().find_map(|(index, argument)| {
         let mut parts = argument.splitn(2, |byte| *byte == b'=');
         let is_code = match parts.next()? {
@@ -142,9 +145,10 @@ fn code_option_index(name: &[u8], arguments: &[&[u8]]) -> Option<usize> {
         };
         is_code.then(|| index + usize::from(parts.next().is_none()))
     })?;
+
     // An expansion can name a shell. Its script has spaces, unlike most names of files.
     let has_space = arguments.get(index)?.iter().any(u8::is_ascii_whitespace);
-    let is_wrap = arguments[..=index].iter().any(|it| it.starts_with(b"--wrap"));
+    let is_wrap = arguments[..=index].iter().any(|argument| argument.starts_with(b"--wrap"));
     (is_among(name, CALLERS) || name == b"sbatch" && is_wrap || name.contains(&b'$') && has_space)
         .then_some(index)
 }
@@ -156,8 +160,10 @@ fn joined_code_index(name: &[u8], arguments: &[&[u8]]) -> Option<usize> {
         b"watch" => Some(0),
         b"sg" => Some(arguments.len().min(1)),
         b"env" => {
-            let mut options = arguments.iter().take_while(|it| it.starts_with(b"-"));
-            options.position(|it| it.starts_with(b"-S") || it.starts_with(b"--split-string"))
+            let mut options = arguments.iter().take_while(|argument| argument.starts_with(b"-"));
+            options.position(|option| {
+                option.starts_with(b"-S") || option.starts_with(b"--split-string")
+            })
         }
         _ => None,
     }
@@ -173,8 +179,8 @@ fn ssh_command_index(arguments: &[&[u8]]) -> usize {
     let mut has_destination = false;
     while let Some(argument) = arguments.get(index) {
         if let [b'-', letters @ ..] = argument {
-            let option = letters.iter().position(|it| SSH_VALUE_OPTIONS.contains(it));
-            index += usize::from(option.is_some_and(|it| it + 1 == letters.len()));
+            let option = letters.iter().position(|letter| SSH_VALUE_OPTIONS.contains(letter));
+            index += usize::from(option.is_some_and(|at| at + 1 == letters.len()));
         } else if std::mem::replace(&mut has_destination, true) {
             break;
         }
@@ -203,16 +209,23 @@ fn mark_joined(words: &[&[u8]], usages: &mut [Usage]) {
 /// Marks the arguments of a builtin that names variables. Bash evaluates a subscript in a name.
 fn mark_variables(builtin: &[u8], words: &[&[u8]], usages: &mut [Usage]) {
     let has_option = |letters: &[u8]| {
-        words.iter().any(|it| it.starts_with(b"-") && it.iter().any(|it| letters.contains(it)))
+        words.iter().any(|word| {
+            word.starts_with(b"-") && word.iter().any(|letter| letters.contains(letter))
+        })
     };
     let declares = is_among(builtin, "declare local typeset");
+
     for (index, (word, usage)) in words.iter().zip(usages).enumerate() {
-        let option = index.checked_sub(1).map(|it| words[it]).filter(|it| it.starts_with(b"-"));
+        let option = index
+            .checked_sub(1)
+            .map(|previous| words[previous])
+            .filter(|word| word.starts_with(b"-"));
         let is_name = match builtin {
             b"printf" | b"test" | b"[" => option == Some(b"-v"),
-            b"read" => !option.is_some_and(|it| matches!(it, [.., b'p' | b'd' | b'i'])),
+            b"read" => !option.is_some_and(|option| matches!(option, [.., b'p' | b'd' | b'i'])),
             _ => declares || builtin == b"unset",
         };
+
         let has_hole = word.iter().take_while(|byte| **byte != b'=').any(|byte| *byte == HOLE);
         if builtin == b"let" || declares && has_option(b"i") {
             usage.accepts = Accepts::Number;

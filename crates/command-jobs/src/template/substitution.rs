@@ -21,14 +21,17 @@ impl Substitution {
         let mut rest = code.trim_ascii();
         while !rest.is_empty() {
             let mut characters = rest.strip_prefix('s')?.chars();
-            let delimiter = characters.next().filter(|it| "/:|,!#%@;+".contains(*it))?;
+            let delimiter =
+                characters.next().filter(|character| "/:|,!#%@;+".contains(*character))?;
             let (pattern, after) = split_at_unescaped(characters.as_str(), delimiter)?;
             let (replacement, after) = split_at_unescaped(after, delimiter)?;
             let (flags, after) = after.split_once(';').unwrap_or((after, ""));
-            let is_known = flags.trim_ascii().chars().all(|it| "gi".contains(it));
+
+            let is_known = flags.trim_ascii().chars().all(|flag| "gi".contains(flag));
             if !is_known || pattern.is_empty() || has_variable(pattern) {
                 return None;
             }
+
             let is_anchored = pattern.starts_with('^');
             let pattern = RegexBuilder::new(pattern).case_insensitive(flags.contains('i')).build();
             let pattern = pattern.ok()?;
@@ -37,6 +40,7 @@ impl Substitution {
             if is_global && !is_anchored && !replacement.is_empty() && pattern.is_match("") {
                 return None;
             }
+
             all.push(Self { pattern, replacement: translate(replacement)?, is_global });
             rest = after.trim_ascii();
         }
@@ -47,7 +51,7 @@ impl Substitution {
         let input = to_characters(input);
         let limit = usize::from(!self.is_global);
         let edited = self.pattern.replacen(&input, limit, self.replacement.as_str());
-        edited.chars().map(|it| it as u8).collect()
+        edited.chars().map(|character| character as u8).collect()
     }
 }
 
@@ -71,7 +75,9 @@ fn has_variable(pattern: &str) -> bool {
     ['$', '@'].into_iter().any(|sigil| {
         let mut rest = pattern;
         while let Some((_, after)) = split_at_unescaped(rest, sigil) {
-            if after.starts_with(|it: char| it.is_ascii_alphanumeric() || "_{".contains(it)) {
+            if after.starts_with(|character: char| {
+                character.is_ascii_alphanumeric() || "_{".contains(character)
+            }) {
                 return true;
             }
             rest = after;
@@ -89,6 +95,7 @@ fn translate(replacement: &str) -> Option<String> {
             translated.push(character);
             continue;
         }
+
         match (character, characters.next()?) {
             ('$' | '\\', group @ '1'..='9')
                 if !characters.peek().is_some_and(char::is_ascii_digit) =>
@@ -96,7 +103,7 @@ fn translate(replacement: &str) -> Option<String> {
                 translated.extend(['$', '{', group, '}']);
             }
             ('$', '{') => {
-                let group = characters.next().filter(|it| ('1'..='9').contains(it))?;
+                let group = characters.next().filter(|digit| ('1'..='9').contains(digit))?;
                 translated.extend(['$', '{', group, characters.next_if_eq(&'}')?]);
             }
             ('$', '&') => translated.push_str("${0}"),

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// It is stored with a job, so the default never changes.
+/// A job stores these options, so their defaults must never change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Syntax {
@@ -33,8 +33,9 @@ pub enum Strings {
 impl Strings {
     /// Returns the smallest set that has the replacement strings of `words`, without `--plus`.
     pub fn least_for(words: &[Vec<u8>]) -> Self {
-        let has =
-            |mark: &[u8]| words.iter().any(|word| word.windows(mark.len()).any(|it| it == mark));
+        let has = |mark: &[u8]| {
+            words.iter().any(|word| word.windows(mark.len()).any(|window| window == mark))
+        };
         if has(b"..}") || has(b"{=") { Self::Edits } else { Self::Basic }
     }
 }

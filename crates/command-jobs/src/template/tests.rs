@@ -433,8 +433,8 @@ fn an_edit_is_a_substitution_or_refused() {
 fn a_word_passes_only_if_nobody_would_write_it_for_a_shell() {
     let finds = |line: &str| {
         let words: Vec<_> = line.split("  ").collect();
-        let doubt = find_doubt(&bytes(&words), &Syntax::default(), |name| name == b"wc");
-        matches!(doubt, Some(Doubt::Code(_) | Doubt::Operator(_)))
+        let heartbeat_check = find_doubt(&bytes(&words), &Syntax::default(), |name| name == b"wc");
+        matches!(heartbeat_check, Some(Doubt::Code(_) | Doubt::Operator(_)))
     };
     for line in [
         "cat  {}  |  wc",

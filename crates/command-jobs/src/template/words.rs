@@ -40,12 +40,17 @@ impl<'a> Reader<'a> {
         let unread = Place { quoting: Quoting::None, accepts, role: None };
         let holes = (0..text.len()).filter(|at| text[*at] == HOLE);
         let places = holes.map(|at| (at, unread.clone())).collect();
-        let is_unclear = false;
-        let reads_arguments = false;
-        let escaped = Vec::new();
-        let maps = Vec::new();
-        let depth = 0;
-        Self { text, at: 0, places, is_minimal, is_unclear, reads_arguments, escaped, maps, depth }
+        Self {
+            text,
+            at: 0,
+            places,
+            is_minimal,
+            is_unclear: false,
+            reads_arguments: false,
+            escaped: Vec::new(),
+            maps: Vec::new(),
+            depth: 0,
+        }
     }
 
     /// Reads up to a blank or an operator. The word is empty if one of them comes first.
@@ -56,7 +61,7 @@ impl<'a> Reader<'a> {
             match self.rest() {
                 // A process substitution, or a pattern of bash's `extglob`.
                 [b'<' | b'>' | b'!' | b'@' | b'*' | b'+' | b'?', b'(', ..] => {
-                    self.nested(2, &mut text, |it| it.commands(End::Parenthesis));
+                    self.nested(2, &mut text, |reader| reader.commands(End::Parenthesis));
                 }
                 [b'=', b'(', ..] => {
                     self.nested(2, &mut Vec::new(), Self::array);
@@ -95,7 +100,9 @@ impl<'a> Reader<'a> {
     pub(super) fn arithmetic(&mut self, open: u8, close: u8) {
         let start = self.at;
         self.bracketed(open, close);
-        let unclaimed = self.places.range_mut(start..self.at).filter(|(_, it)| it.role.is_none());
+
+        let unclaimed =
+            self.places.range_mut(start..self.at).filter(|(_, place)| place.role.is_none());
         for (at, place) in unclaimed {
             let has_base = matches!(self.text[..*at], [.., b'#'] | [.., b'0', b'x']);
             let accepts = if has_base { Accepts::Plain } else { Accepts::Number };
@@ -106,10 +113,10 @@ impl<'a> Reader<'a> {
     /// Restricts the subscript of an assignment such as `a[{}]=x`, which bash evaluates.
     pub(super) fn restrict_subscript(&mut self, word: &Word) {
         let source = &self.text[word.range.clone()];
-        let first = source.iter().find(|it| matches!(it, b'[' | b'='));
-        let end = source.windows(2).position(|it| matches!(it, b"]=" | b"]+"));
+        let first = source.iter().find(|byte| matches!(byte, b'[' | b'='));
+        let end = source.windows(2).position(|pair| matches!(pair, b"]=" | b"]+"));
         if let (Some(b'['), Some(end), false) = (first, end, self.is_map(source)) {
-            self.narrow(word.range.start..word.range.start + end, Accepts::Plain);
+            self.restrict(word.range.start..word.range.start + end, Accepts::Plain);
         }
     }
 
@@ -121,26 +128,32 @@ impl<'a> Reader<'a> {
         (self.text, self.at) = before;
     }
 
-    pub(super) fn narrow(&mut self, range: Range<usize>, accepts: Accepts) {
-        self.places.range_mut(range).for_each(|(_, it)| it.accepts = it.accepts.max(accepts));
+    /// Restricts the places in `range` to the values that `accepts` allows.
+    pub(super) fn restrict(&mut self, range: Range<usize>, accepts: Accepts) {
+        self.places
+            .range_mut(range)
+            .for_each(|(_, place)| place.accepts = place.accepts.max(accepts));
     }
 
-    /// Like [`Self::narrow`], but not for the places that a command in `range` quotes.
-    pub(super) fn narrow_parsed(&mut self, range: Range<usize>, accepts: Accepts) {
-        let is_escaped =
-            |at| self.escaped.iter().any(|it| it.start > range.start && it.contains(at));
+    /// Like [`Self::restrict`], but not for the places that a command in `range` quotes.
+    pub(super) fn restrict_parsed(&mut self, range: Range<usize>, accepts: Accepts) {
+        let is_escaped = |at| {
+            self.escaped.iter().any(|quoted| quoted.start > range.start && quoted.contains(at))
+        };
         let parsed = self.places.range_mut(range.clone()).filter(|(at, _)| !is_escaped(*at));
-        parsed.for_each(|(_, it)| it.accepts = it.accepts.max(accepts));
+        parsed.for_each(|(_, place)| place.accepts = place.accepts.max(accepts));
     }
 
-    /// Like [`Self::narrow`], but not for the places of the commands that are nested in `range`.
-    pub(super) fn narrow_unclaimed(&mut self, range: Range<usize>, accepts: Accepts) {
-        let unclaimed = self.places.range_mut(range).filter(|(_, it)| it.role.is_none());
-        unclaimed.for_each(|(_, it)| it.accepts = it.accepts.max(accepts));
+    /// Like [`Self::restrict`], but not for the places of the commands that are nested in `range`.
+    pub(super) fn restrict_unclaimed(&mut self, range: Range<usize>, accepts: Accepts) {
+        let unclaimed = self.places.range_mut(range).filter(|(_, place)| place.role.is_none());
+        unclaimed.for_each(|(_, place)| place.accepts = place.accepts.max(accepts));
     }
 
     pub(super) fn refuse(&mut self, range: Range<usize>, refusal: Refusal) {
-        self.places.range_mut(range).for_each(|(_, it)| it.accepts = Accepts::Nothing(refusal));
+        self.places
+            .range_mut(range)
+            .for_each(|(_, place)| place.accepts = Accepts::Nothing(refusal));
     }
 
     /// Gives a role to the places in `range` that no nested command has claimed.
@@ -190,6 +203,7 @@ impl<'a> Reader<'a> {
                 _ => self.literal(quoting, text),
             }
         }
+
         if self.is_minimal && quoting == Quoting::DollarSingle {
             self.refuse(start..self.at, Refusal::BashSyntax);
         }
@@ -208,9 +222,9 @@ impl<'a> Reader<'a> {
                 reader.arithmetic(b'(', b')');
                 reader.is_unclear |= !reader.eat(b")");
             }),
-            [b'$', b'(', ..] => self.nested(2, text, |it| it.commands(End::Parenthesis)),
-            [b'$', b'[', ..] => self.nested(2, text, |it| it.arithmetic(b'[', b']')),
-            [b'$', b'{', ..] => self.nested(2, text, |it| it.parameter(quoting)),
+            [b'$', b'(', ..] => self.nested(2, text, |reader| reader.commands(End::Parenthesis)),
+            [b'$', b'[', ..] => self.nested(2, text, |reader| reader.arithmetic(b'[', b']')),
+            [b'$', b'{', ..] => self.nested(2, text, |reader| reader.parameter(quoting)),
             [b'$', special @ (b'$' | b'1' | b'@' | b'*'), ..] => {
                 self.reads_arguments |= *special != b'$';
                 self.nested(2, text, |_| {});
@@ -283,13 +297,15 @@ impl<'a> Reader<'a> {
     fn parameter(&mut self, outer: Quoting) {
         self.reads_arguments |= matches!(self.rest(), [b'1' | b'@' | b'*', ..]);
         let subscript = if self.is_map(self.rest()) { Accepts::Anything } else { Accepts::Plain };
-        let is_name = |it: &&u8| it.is_ascii_alphanumeric() || b"_#!@*".contains(it);
+        let is_name = |byte: &&u8| byte.is_ascii_alphanumeric() || b"_#!@*".contains(byte);
         self.skip(self.rest().iter().take_while(is_name).count());
+
         let start = self.at;
         if self.eat(b"[") {
             self.bracketed(b'[', b']');
-            self.narrow_unclaimed(start..self.at, subscript);
+            self.restrict_unclaimed(start..self.at, subscript);
         }
+
         if matches!(self.rest(), [b':', next, ..] if !b"-=?+".contains(next)) {
             return self.arithmetic(b'{', b'}');
         }
@@ -297,19 +313,22 @@ impl<'a> Reader<'a> {
             self.refuse(self.at..self.at + 1, Refusal::AfterDollar);
             self.skip(1);
         }
+
         loop {
             match self.rest() {
                 [] | [b'}', ..] => break,
                 // Between double quotes, it depends on the operator whether this is a quote.
                 [b'\'', quoted @ ..] | [b'$', b'\'', quoted @ ..] if outer == Quoting::Double => {
-                    let mut inside = quoted.iter().take_while(|it| **it != b'\'');
-                    self.is_unclear |= inside.any(|it| matches!(*it, HOLE | b'}' | b'"' | b'`'));
+                    let mut inside = quoted.iter().take_while(|byte| **byte != b'\'');
+                    self.is_unclear |=
+                        inside.any(|byte| matches!(*byte, HOLE | b'}' | b'"' | b'`'));
                     self.unquoted(&mut Vec::new());
                 }
                 [b'$', b'{', ..] => self.step(outer, &mut Vec::new()),
                 _ => self.unquoted(&mut Vec::new()),
             }
         }
+
         self.is_unclear |= !self.eat(b"}");
     }
 
@@ -324,18 +343,20 @@ impl<'a> Reader<'a> {
             }
             self.skip(1);
         }
+
         let end = self.at;
         let was_unclear = self.is_unclear;
-        self.within(start..end, |it| it.commands(End::Text));
+        self.within(start..end, |reader| reader.commands(End::Text));
         if let Some(escape) = first_escape {
             self.refuse(escape..end, Refusal::EscapeInBackticks);
             self.is_unclear = was_unclear;
         }
+
         self.is_unclear |= !self.eat(b"`");
     }
 }
 
 /// Returns the name of a variable with which `text` starts, which can be empty.
 pub(super) fn variable_name(text: &[u8]) -> &[u8] {
-    &text[..text.iter().take_while(|it| it.is_ascii_alphanumeric() || **it == b'_').count()]
+    &text[..text.iter().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_').count()]
 }

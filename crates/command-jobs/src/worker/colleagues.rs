@@ -12,18 +12,20 @@ use althing::kv::Write;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::{Assignment, Member};
+use super::{Assignment, MachineWorker};
 use crate::machine_states::Seats;
 
-/// How long a reading is used.
-const READING_AGE_MAX: Duration = Duration::from_millis(500);
+/// How long a list of the other machines is cached.
+const SNAPSHOT_AGE_MAX: Duration = Duration::from_millis(500);
 /// The time in which a running worker finds a new job and lists it.
 const JOINING_TIME: Duration = Duration::from_secs(3);
-/// It exceeds the longest pause, before each of which a machine writes its mark again.
+/// How long a machine stays marked as failing. It writes the mark before each pause, and no pause
+/// is this long.
 const MARK_TTL: Duration = Duration::from_secs(900);
 
+/// Tells one machine which other machines work for its job, and whether they are failing.
 pub(super) struct Colleagues {
-    pub(super) member: Arc<Member>,
+    pub(super) member: Arc<MachineWorker>,
     /// The start of the job's keys. All of them expire.
     pub(super) prefix: String,
     id: u32,
@@ -33,19 +35,20 @@ pub(super) struct Colleagues {
     needs_submitter: bool,
     seats: Option<Arc<Seats>>,
     joined: Instant,
-    reading: Mutex<Option<(Instant, Reading)>>,
+    snapshot: Mutex<Option<(Instant, Snapshot)>>,
 }
 
+/// The other machines of a job at one moment.
 #[derive(Clone, Default)]
-pub(super) struct Reading {
+pub(super) struct Snapshot {
     pub(super) is_alone: bool,
     /// The names of those that are not failing.
-    pub(super) sound: BTreeSet<String>,
+    pub(super) healthy: BTreeSet<String>,
 }
 
 impl Colleagues {
     pub(super) fn new(
-        member: &Arc<Member>,
+        member: &Arc<MachineWorker>,
         Assignment { status, description, submitter, .. }: &Assignment,
     ) -> Self {
         Self {
@@ -54,19 +57,19 @@ impl Colleagues {
             id: status.id,
             is_sticky: status.is_sticky,
             needs_submitter: description.needs_submitter(),
-            seats: submitter.as_ref().map(|it| it.seats.clone()),
+            seats: submitter.as_ref().map(|submitter| submitter.seats.clone()),
             joined: Instant::now(),
-            reading: Mutex::default(),
+            snapshot: Mutex::default(),
         }
     }
 
-    pub(super) async fn read(&self) -> Reading {
-        let mut kept = self.reading.lock().await;
-        match &*kept {
-            Some((time, reading)) if time.elapsed() < READING_AGE_MAX => reading.clone(),
+    pub(super) async fn read(&self) -> Snapshot {
+        let mut cached = self.snapshot.lock().await;
+        match &*cached {
+            Some((time, snapshot)) if time.elapsed() < SNAPSHOT_AGE_MAX => snapshot.clone(),
             _ => {
-                let reading = self.read_anew().await;
-                kept.insert((Instant::now(), reading)).1.clone()
+                let snapshot = self.fetch().await;
+                cached.insert((Instant::now(), snapshot)).1.clone()
             }
         }
     }
@@ -78,9 +81,10 @@ impl Colleagues {
         let _ = self.member.althing.kv().write(write).await;
     }
 
-    async fn read_anew(&self) -> Reading {
+    async fn fetch(&self) -> Snapshot {
         let mut names = if self.is_sticky { BTreeSet::new() } else { self.machines().await };
         names.remove(&self.member.name);
+
         let is_alone = names.is_empty();
         if !is_alone {
             let prefix = format!("{}machines/", self.prefix);
@@ -88,7 +92,7 @@ impl Colleagues {
                 names.remove(&mark.key[prefix.len()..]);
             }
         }
-        Reading { is_alone, sound: names }
+        Snapshot { is_alone, healthy: names }
     }
 
     async fn machines(&self) -> BTreeSet<String> {
@@ -99,11 +103,12 @@ impl Colleagues {
             Some(job) => job.left.is_none(),
             None => self.joined.elapsed() < JOINING_TIME,
         };
+
         let listed = roster::list(&self.member.althing).await.unwrap_or_default();
         let listed = listed.into_iter().map(|(_, worker)| worker).filter(works);
         listed
             .map(|worker| worker.machine)
-            .chain(self.seats.iter().flat_map(|it| it.expected()))
+            .chain(self.seats.iter().flat_map(|seats| seats.expected()))
             .collect()
     }
 }

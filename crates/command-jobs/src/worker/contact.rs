@@ -8,9 +8,9 @@ use futures_util::future::{BoxFuture, Shared};
 use tokio::sync::Mutex;
 
 use crate::host::Tasks;
-use crate::link::wire::{self, Source};
+use crate::link::wire::{self, WireReader};
 use crate::link::{Link, Stream, TASKS_MAX};
-use crate::protocol::{Notice, Ready, Setback};
+use crate::protocol::{AttemptError, Notice, Ready};
 
 pub(crate) struct Contact {
     pub(crate) link: Link,
@@ -32,13 +32,13 @@ impl Contact {
     }
 
     /// Reads the first notice of a host.
-    pub(crate) async fn readiness(control: &mut impl Source) -> Result<Ready, Setback> {
+    pub(crate) async fn readiness(control: &mut impl WireReader) -> Result<Ready, AttemptError> {
         match wire::receive(control).await? {
             Notice::Ready(ready) => {
                 Ok(Ready { tasks_max: ready.tasks_max.clamp(1, TASKS_MAX), ..ready })
             }
-            Notice::Unfit(reason) => Err(Setback::OfMachine(reason)),
-            Notice::Leaving | Notice::Stuck(_) => Err(Setback::Stopped),
+            Notice::Unfit(reason) => Err(AttemptError::OfMachine(reason)),
+            Notice::Leaving | Notice::Stuck(_) => Err(AttemptError::Stopped),
         }
     }
 

@@ -15,22 +15,23 @@ use super::gate::Gate;
 use super::health::Health;
 use super::remote_runs::RemoteRun;
 use super::retries::{Next, Retries};
-use super::{Assignment, Member, Remote, Submitter};
+use super::{Assignment, MachineWorker, Remote, Submitter};
 use crate::history::stamp_of;
 use crate::host::{Executor, Placement};
 use crate::link::Link;
 use crate::origin::Key;
-use crate::protocol::{Order, Plan, Ran, Ready, Setback, Verdict};
+use crate::protocol::{AttemptError, AttemptResult, Completion, Order, Plan, Ready};
 use crate::recording::Recording;
 use crate::spool::Spool;
 use crate::stored::{CommandJob, Input, Output, Text};
 
 /// How long a machine that has given a task back claims none, so that another can take that task.
 const YIELD_TIME: Duration = Duration::from_secs(1);
-/// How long a task that waits for another machine is out of the way of the others.
+/// How long a task that waits for another machine is delayed, so that it does not block the others.
 const DECLINED_DELAY: Duration = Duration::from_millis(250);
-/// A command whose task has lost its lease runs for this many more, in which the task comes back.
-const LEASES_OF_PATIENCE: u32 = 2;
+/// For how many lease times a command goes on after its task has lost the lease. The task is
+/// usually claimed again in that time.
+const GRACE_LEASES: u32 = 2;
 
 type TaskResult<T = Output> = Result<T, Failed<Output>>;
 
@@ -56,7 +57,7 @@ pub(super) struct Dispatcher {
 
 /// A run of a command that has ended.
 pub(super) struct EndedRun {
-    verdict: Verdict,
+    verdict: AttemptResult,
     recording: Recording,
     /// The claim and the machine that have started it.
     task: Task<Input>,
@@ -89,7 +90,7 @@ impl Site {
 
 impl Dispatcher {
     pub(super) fn new(
-        member: &Arc<Member>,
+        member: &Arc<MachineWorker>,
         assignment: &Assignment,
         site: Site,
         ready: &Ready,
@@ -122,21 +123,26 @@ impl Dispatcher {
             }
             return Err(Failed::postpone(DECLINED_DELAY, "it has failed on this machine"));
         }
+
         loop {
             if self.find_remote_run(&task).is_none() {
                 self.wait_for_turn(&task).await?;
             }
+
             let began = Instant::now();
             let ended = health.watch(Box::pin(self.attempt(&task, history.lacked_room))).await?;
             let EndedRun { verdict, recording, task: started, dispatcher } = ended;
-            let is_final = matches!(verdict, Err(Setback::OfTask(_)));
-            history.lacked_room = matches!(verdict, Err(Setback::NoRoom(_)));
+
+            let is_final = matches!(verdict, Err(AttemptError::OfTask(_)));
+            history.lacked_room = matches!(verdict, Err(AttemptError::NoRoom(_)));
             let ran = match verdict {
                 Ok(ran) => ran,
-                Err(setback) => {
-                    Ran { failure: Some(dispatcher.failure_for(setback).await?), ..Ran::default() }
-                }
+                Err(setback) => Completion {
+                    failure: Some(dispatcher.failure_for(setback).await?),
+                    ..Completion::default()
+                },
             };
+
             match &ran.failure {
                 None => health.note_success().await,
                 Some(_) if is_final => {}
@@ -151,6 +157,7 @@ impl Dispatcher {
                     }
                 }
             }
+
             self.retries.forget(&history).await;
             return dispatcher.store(&started, ran, recording).await;
         }
@@ -178,8 +185,8 @@ impl Dispatcher {
                 return Ok(self.clone().execute(task.clone(), runs_alone, task.stopping()).await);
             }
         };
-        let patience = submitter.lease.saturating_mul(LEASES_OF_PATIENCE);
-        remote_run.follow(task, patience).await.ok_or_else(Failed::release)
+        let grace = submitter.lease.saturating_mul(GRACE_LEASES);
+        remote_run.follow(task, grace).await.ok_or_else(Failed::release)
     }
 
     fn find_remote_run(&self, task: &Task<Input>) -> Option<Arc<RemoteRun>> {
@@ -203,7 +210,7 @@ impl Dispatcher {
         runs_alone: bool,
         recording: &Recording,
         stop: impl Future<Output = ()>,
-    ) -> Verdict {
+    ) -> AttemptResult {
         let mut order = Order {
             index: task.index,
             attempt: task.attempt,
@@ -214,22 +221,25 @@ impl Dispatcher {
             patterns: Vec::new(),
             runs_alone,
         };
+
         let submitter = self.submitter.as_ref();
-        let feed = submitter.map_or(Ok(None), |it| it.origin.equip(&mut order))?;
-        let live = submitter.and_then(|it| it.live.as_ref());
+        let feed =
+            submitter.map_or(Ok(None), |submitter| submitter.origin.complete_order(&mut order))?;
+        let live = submitter.and_then(|submitter| submitter.live.as_ref());
         let _shown = live.map(|live| live.show(task, recording.spools()));
+
         match &self.site {
             Site::Here(executor) => {
                 let admitted = executor.admission.admit(&order, None, task.stopping()).await?;
                 let placement = Placement { admitted: &admitted, folder: None, feed, recording };
                 executor.run(&order, placement, stop).await
             }
-            Site::Linked(remote) if remote.contact.link.is_cut() => Err(Setback::Busy),
+            Site::Linked(remote) if remote.contact.link.is_cut() => Err(AttemptError::Busy),
             Site::Linked(remote) => {
                 let mut stop = pin!(stop);
                 let _slot = tokio::select! {
                     slot = self.slots.acquire() => slot,
-                    () = &mut stop => return Err(Setback::Stopped),
+                    () = &mut stop => return Err(AttemptError::Stopped),
                 };
                 remote.run(&order, feed, recording, stop).await
             }
@@ -237,15 +247,15 @@ impl Dispatcher {
     }
 
     /// Returns why the task has failed, or gives it back if it is not to blame.
-    async fn failure_for(&self, setback: Setback) -> TaskResult<String> {
+    async fn failure_for(&self, setback: AttemptError) -> TaskResult<String> {
         match setback {
-            Setback::OfTask(reason) | Setback::NoRoom(reason) => return Ok(reason),
-            Setback::OfMachine(reason) => return Err(Failed::hand_back(reason)),
-            Setback::OfSubmitter(reason) => {
-                self.submitter.iter().for_each(|it| it.origin.fail(&reason))
+            AttemptError::OfTask(reason) | AttemptError::NoRoom(reason) => return Ok(reason),
+            AttemptError::OfMachine(reason) => return Err(Failed::hand_back(reason)),
+            AttemptError::OfSubmitter(reason) => {
+                self.submitter.iter().for_each(|submitter| submitter.origin.fail(&reason))
             }
-            Setback::Busy | Setback::Stopped => {}
-            Setback::Lost => {
+            AttemptError::Busy | AttemptError::Stopped => {}
+            AttemptError::Lost => {
                 if let Site::Linked(remote) = &self.site
                     && remote.contact.has_crashed().await
                 {
@@ -254,14 +264,16 @@ impl Dispatcher {
                 }
             }
         }
+
         self.gate.close_for(YIELD_TIME);
         Err(Failed::release())
     }
 
-    async fn store(&self, task: &Task<Input>, ran: Ran, recording: Recording) -> TaskResult {
-        let Ran { mut output, mut failure, is_whole } = ran;
+    async fn store(&self, task: &Task<Input>, ran: Completion, recording: Recording) -> TaskResult {
+        let Completion { mut output, mut failure, is_whole } = ran;
         output.machine.clone_from(&self.machine);
         output.token = task.token.number();
+
         let description = &self.site.plan().description;
         output.stdout_checksum = description.reads_blocks.then(|| recording.stdout_checksum());
         if failure.is_none() && description.runs_in_place() {
@@ -273,12 +285,16 @@ impl Dispatcher {
         let name_bytes = output.matches.iter().map(Text::stored_size).sum();
         let diverts = |stream, spool: &Spool| {
             let key = Key { index: task.index, token: output.token, stream };
-            self.submitter.as_ref().is_some_and(|it| it.origin.transit.divert(key, spool))
+            self.submitter
+                .as_ref()
+                .is_some_and(|submitter| submitter.origin.transit.divert(key, spool))
         };
+
         match recording.store(&self.job, is_whole, name_bytes, diverts).await {
             Ok(streams) => [output.stdout, output.stderr] = streams,
             Err(error) => failure = Some(format!("cannot store the output: {error}")),
         }
+
         match failure {
             None => Ok(output),
             Some(reason) => Err(Failed::with_output(reason, output)),

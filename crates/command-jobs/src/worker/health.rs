@@ -14,16 +14,16 @@ use super::Assignment;
 use super::colleagues::Colleagues;
 use crate::stored::CommandJob;
 
-/// The failures in a row that pause a machine: at first, and once it has worked.
+/// The failures in a row that pause a machine: before its first success, and after it.
 const FAILURES_MAX: (u32, u32) = (3, 10);
 /// The first and the longest time until a paused machine tries one more task.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A task that runs this long, and three times as long as any failure, shows that the machine
 /// works.
-const PROOF_TIME: Duration = Duration::from_secs(5);
+const HEALTHY_RUN_TIME: Duration = Duration::from_secs(5);
 
-/// The record of one machine in one job.
+/// Counts the failures of one machine in one job, and pauses the machine.
 pub(super) struct Health {
     colleagues: Arc<Colleagues>,
     job: CommandJob,
@@ -39,7 +39,7 @@ struct Record {
     longest_failure: Duration,
     pause: Duration,
     is_marked: bool,
-    is_named: bool,
+    has_warned: bool,
 }
 
 impl Health {
@@ -61,7 +61,8 @@ impl Health {
     /// Awaits a `task`. A long one need not end to count as a success of the machine.
     pub(super) async fn watch<T>(&self, task: impl Future<Output = T>) -> T {
         let mut task = pin!(task);
-        let proof = PROOF_TIME.max(self.record.lock().longest_failure * 3);
+        let proof = HEALTHY_RUN_TIME.max(self.record.lock().longest_failure * 3);
+
         match timeout(proof, &mut task).await {
             Ok(ended) => ended,
             Err(_) => tokio::join!(task, self.note_success()).0,
@@ -102,6 +103,7 @@ impl Health {
         if self.colleagues.read().await.is_alone {
             return true;
         }
+
         self.colleagues.mark(true).await;
         let end = {
             let mut record = self.record.lock();
@@ -109,33 +111,37 @@ impl Health {
             record.pause = (record.pause * 3).clamp(PAUSE.0, PAUSE.1);
             Instant::now() + record.pause
         };
+
         let mut first = None;
         while Instant::now() < end {
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
             if !self.is_failing() {
                 return false;
             }
-            if self.colleagues.read().await.sound.is_empty() {
+            if self.colleagues.read().await.healthy.is_empty() {
                 return true;
             }
+
             // Until the first success, the failures can be those of a second broken machine.
             let status = self.job.status().await.ok().flatten();
-            let Some(now) = status.filter(|it| it.done > 0) else { continue };
+            let Some(now) = status.filter(|status| status.done > 0) else { continue };
             let before = *first.get_or_insert((now.done, now.failed));
             let done = now.done.saturating_sub(before.0);
             match now.failed.saturating_sub(before.1) {
                 failed if failed > FAILURES_MAX.0.into() && failed * 4 >= done => return true,
-                0 if done > 0 => self.name_pause(),
+                0 if done > 0 => self.warn_of_pause(),
                 _ => {}
             }
         }
-        self.name_pause();
+
+        self.warn_of_pause();
         false
     }
 
-    fn name_pause(&self) {
+    /// Warns of the pause, once.
+    fn warn_of_pause(&self) {
         let mut record = self.record.lock();
-        if !std::mem::replace(&mut record.is_named, true) {
+        if !std::mem::replace(&mut record.has_warned, true) {
             let Record { failures, last_reason, .. } = &*record;
             let text = format!(
                 "paused, because {failures} tasks in a row have failed only there: {last_reason}"
@@ -147,7 +153,7 @@ impl Health {
     fn end_pause(&self) {
         let mut record = self.record.lock();
         record.pause = Duration::ZERO;
-        if std::mem::take(&mut record.is_named) {
+        if std::mem::take(&mut record.has_warned) {
             self.colleagues.member.update(&self.name, |job| job.warning = None);
         }
     }

@@ -15,8 +15,8 @@ use crate::stored::Input;
 
 /// How long a task's lines wait for those of earlier tasks.
 const ORDER_WAIT: Duration = Duration::from_secs(1);
-/// Maximum number of bytes that one look takes from a stream. A longer line waits for its result.
-const LOOK_BYTES_MAX: u64 = 1 << 20;
+/// Maximum number of bytes that one poll takes from a stream. A longer line waits for its result.
+const POLL_BYTES_MAX: u64 = 1 << 20;
 
 /// The running tasks, and the finished ones of which a part is printed, by index.
 pub struct Live {
@@ -55,6 +55,7 @@ impl Live {
         let shown =
             Shown { input, token, began, spools: Some(spools), printed: [0; 2], has_ended: false };
         self.tasks.lock().insert(task.index, shown);
+
         scopeguard::guard(task.index, |index| {
             let mut tasks = self.tasks.lock();
             match tasks.get_mut(&index) {
@@ -68,8 +69,9 @@ impl Live {
     pub fn take_lines(&self, next: u64) -> Vec<Lines> {
         let mut tasks = self.tasks.lock();
         let mut all = Vec::new();
+
         for (index, shown) in
-            tasks.iter_mut().filter(|(index, it)| **index == next || self.has_waited(it))
+            tasks.iter_mut().filter(|(index, shown)| **index == next || self.has_waited(shown))
         {
             let Some(spools) = &shown.spools else { continue };
             let streams = [0, 1].map(|stream| {
@@ -77,12 +79,15 @@ impl Live {
                 let printed = &mut shown.printed[stream];
                 // After an error, the result has the rest.
                 let _ =
-                    spools[stream].read_from(*printed).take(LOOK_BYTES_MAX).read_to_end(&mut lines);
-                lines.truncate(lines.iter().rposition(|it| *it == b'\n').map_or(0, |end| end + 1));
+                    spools[stream].read_from(*printed).take(POLL_BYTES_MAX).read_to_end(&mut lines);
+                lines.truncate(
+                    lines.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1),
+                );
                 *printed += lines.len() as u64;
                 lines
             });
-            if streams.iter().any(|it| !it.is_empty()) {
+
+            if streams.iter().any(|lines| !lines.is_empty()) {
                 all.push(Lines { index: *index, input: shown.input.clone(), streams });
             } else if shown.has_ended {
                 shown.spools = None;
@@ -94,7 +99,7 @@ impl Live {
     /// Forgets a task. Returns how many bytes of each stream of its result are printed.
     pub fn finish(&self, index: u64, token: u64) -> [u64; 2] {
         let shown = self.tasks.lock().remove(&index);
-        shown.filter(|it| it.token == token).map_or([0; 2], |it| it.printed)
+        shown.filter(|shown| shown.token == token).map_or([0; 2], |shown| shown.printed)
     }
 
     fn has_waited(&self, shown: &Shown) -> bool {

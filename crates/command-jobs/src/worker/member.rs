@@ -21,7 +21,7 @@ use crate::protocol::Ready;
 const LISTED_TASKS_MAX: usize = 16;
 
 #[derive(Debug)]
-pub(crate) struct Member {
+pub(crate) struct MachineWorker {
     pub(crate) althing: Althing,
     pub(crate) name: String,
     pub(crate) worker: Worker,
@@ -31,7 +31,7 @@ pub(crate) struct Member {
     warn: Warn,
 }
 
-impl Member {
+impl MachineWorker {
     pub(crate) fn new(
         althing: &Althing,
         name: &str,
@@ -60,7 +60,7 @@ impl Member {
         match work.await {
             Err(error) if error.kind() == ErrorKind::Unsupported => {
                 (self.warn)(&format!("{} leaves the job `{name}`: {}", self.name, error.message()));
-                self.update(name, |it| it.left = Some(error.message().to_owned()));
+                self.update(name, |job| job.left = Some(error.message().to_owned()));
                 Ok(())
             }
             result => {
@@ -79,20 +79,25 @@ impl Member {
         stop: impl Future<Output = ()>,
     ) -> Result<(), Error> {
         let Assignment { job, status, submitter, .. } = assignment;
+
         // The results carry the warning too, and the submitter prints it from there.
         if let Some(text) = ready.warning.clone().filter(|_| submitter.is_none()) {
             self.warn(&status.name, text);
         }
-        let _room = submitter.as_ref().map(|it| it.origin.read_ahead_for(ready.tasks_at_once()));
+        let _room = submitter
+            .as_ref()
+            .map(|submitter| submitter.origin.read_ahead_for(ready.tasks_at_once()));
         let dispatcher = Dispatcher::new(self, assignment, site, ready);
         let worker =
             job.worker().only(status.id).on(self.worker.clone()).gate(dispatcher.gate.clone());
         let worker = worker.counting(submitter.as_ref().map(|submitter| submitter.crashes.clone()));
+
         // On the thread of the tasks, the end of one starts the next without a wake-up.
         let (alive, ended) = oneshot::channel::<()>();
         let work =
             worker.run_until(async { _ = ended.await }, move |task| dispatcher.clone().run(task));
         let mut work = althing_spawn::task(work);
+
         let joined = tokio::select! {
             joined = &mut work => joined,
             () = stop => {
@@ -113,7 +118,7 @@ impl Member {
     }
 
     pub(super) fn forget_unless(&self, exists: impl Fn(&str) -> bool) {
-        self.jobs.lock().retain(|name, it| it.left.is_none() || exists(name));
+        self.jobs.lock().retain(|name, job| job.left.is_none() || exists(name));
     }
 
     /// Prints a warning, and shows it to the job's submitter.

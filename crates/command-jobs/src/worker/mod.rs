@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::contact::{Contact, beside};
 pub(crate) use self::dispatcher::Site;
 pub use self::live::{Lines, Live};
-pub(crate) use self::member::Member;
+pub(crate) use self::member::MachineWorker;
 pub(crate) use self::remote::Remote;
 pub use self::remote_runs::RemoteRuns;
 use crate::Warn;
@@ -33,19 +33,18 @@ use crate::host::{Executor, Host, agent};
 use crate::link::{Link, Mode};
 use crate::machine_states::Seats;
 use crate::origin::Origin;
-use crate::protocol::{Limits, Plan, Ready, Setback};
+use crate::protocol::{AttemptError, Limits, Plan, Ready};
 use crate::sent::{LocalCopy, Senders};
 use crate::stored::{CommandJob, Description, Parameters};
 
-/// The interval at which a job is looked at while this machine waits for its files or its
-/// submitter.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a job's status is read while this machine waits for its files or its submitter.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The worker of `althing run` and `althing work`, whose host is this process.
 #[derive(Debug)]
 pub struct Machine {
     host: Arc<Host>,
-    member: Arc<Member>,
+    member: Arc<MachineWorker>,
 }
 
 /// A job, and how this process works for it.
@@ -100,7 +99,7 @@ impl Machine {
     pub fn new(althing: &Althing, host: Arc<Host>, warn: Warn) -> Arc<Self> {
         let settings = &host.settings;
         let member =
-            Member::new(althing, &settings.name, settings.worker.clone(), &host.tasks, warn);
+            MachineWorker::new(althing, &settings.name, settings.worker.clone(), &host.tasks, warn);
         Arc::new(Self { host, member })
     }
 
@@ -124,6 +123,7 @@ impl Machine {
             stop.await;
             stopped.cancel();
         };
+
         beside(self.work_until(assignment, &stopped), forward).await
     }
 
@@ -161,9 +161,10 @@ impl Machine {
     ) -> Result<(), Error> {
         let stop = stopped.cancelled();
         let description = &assignment.description;
+
         let work = async {
             match &assignment.submitter {
-                None if description.needs_submitter() => self.visit(assignment).await,
+                None if description.needs_submitter() => self.serve_submitter(assignment).await,
                 Some(submitter) if description.files.is_some() => {
                     self.work_over_link(assignment, submitter, stop).await
                 }
@@ -180,24 +181,29 @@ impl Machine {
     ) -> Result<(), Error> {
         let Assignment { job, status, description, keeps_folder, .. } = assignment;
         let mut stop = pin!(stop);
+
         let prepare = async {
-            let copy = match description.sent.is_empty() {
-                true => None,
-                false => tokio::select! {
+            let copy = if description.sent.is_empty() {
+                None
+            } else {
+                tokio::select! {
                     copy = self.get_files(status, description) => Some(copy?),
-                    () = self.is_not_needed(job, status.id) => return Ok(None),
-                },
+                    () = self.until_not_needed(job, status.id) => return Ok(None),
+                }
             };
-            let changes = copy.as_ref().map(|it| it.changes.clone());
+
+            let changes = copy.as_ref().map(|copy| copy.changes.clone());
             let executor =
                 Executor::new(&self.host, assignment.plan().await?, changes, *keeps_folder);
             Ok::<_, Error>(Some((executor.await.map_err(unfit)?, copy)))
         };
+
         let prepared = tokio::select! {
             prepared = prepare => prepared?,
             () = &mut stop => None,
         };
         let Some((executor, _copy)) = prepared else { return Ok(()) };
+
         let ready = Ready { slots: Some(self.host.settings.slots), ..executor.ready() };
         self.member.dispatch(assignment, Site::Here(Box::new(executor)), &ready, stop).await
     }
@@ -210,42 +216,47 @@ impl Machine {
         stop: impl Future<Output = ()>,
     ) -> Result<(), Error> {
         let (near, far) = Link::pair();
+
         let work = async {
             let mut stop = pin!(stop);
             let submitter = Submitter { lease: Duration::MAX, ..submitter.clone() };
             let start = Remote::start(near, assignment.plan().await?, &submitter, async { false });
             let (remote, ready) = tokio::select! {
                 started = start => started.map_err(|setback| match setback {
-                    Setback::OfMachine(reason) => unfit(reason),
+                    AttemptError::OfMachine(reason) => unfit(reason),
                     _ => unfit("it has stopped".to_owned()),
                 })?,
                 () = &mut stop => return Ok(()),
             };
+
             let _closing = scopeguard::guard(remote.clone(), |remote| remote.contact.link.close());
             let ready = Ready { slots: Some(self.host.settings.slots), ..ready };
             self.member.dispatch(assignment, Site::Linked(remote), &ready, stop).await
         };
+
         tokio::join!(work, agent::serve(&self.host, far, agent::Slots::OfSubmitter)).0
     }
 
     /// Lends the host to the job's submitter, which has the files and so holds the tasks.
-    async fn visit(&self, assignment: &Assignment) -> Result<(), Error> {
+    async fn serve_submitter(&self, assignment: &Assignment) -> Result<(), Error> {
         let Assignment { job, status, .. } = assignment;
         let address = &self.host.settings.files.address;
         let mut meeting =
             address.share(&self.member.althing, &assignment.meeting_name()).meet(Side::Guest);
+
         loop {
             let connection = tokio::select! {
                 biased;
                 () = self.member.worker.slots().draining() => return Ok(()),
-                () = self.is_not_needed(job, status.id) => return Ok(()),
+                () = self.until_not_needed(job, status.id) => return Ok(()),
                 connection = meeting.next() => connection?,
             };
+
             let link = Link::new(connection, Mode::Server);
             if let Some(reason) = agent::serve(&self.host, link, agent::Slots::OfHost).await {
                 return Err(unfit(reason));
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -265,11 +276,12 @@ impl Machine {
                 on_wait,
             )
         };
+
         if self.is_held_back(status).await {
             // The submitter may wait for this copy, and the earlier job for its room.
             let _serving = get().await?.into_peers();
             while self.is_held_back(status).await {
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         get().await
@@ -282,11 +294,12 @@ impl Machine {
     }
 
     /// Waits until other machines have done the job, or this one drains.
-    async fn is_not_needed(&self, job: &CommandJob, id: u32) {
-        let is_open =
-            |it: Option<Status>| it.is_some_and(|it| it.id == id && !it.phase.has_stopped());
+    async fn until_not_needed(&self, job: &CommandJob, id: u32) {
+        let is_open = |status: Option<Status>| {
+            status.is_some_and(|status| status.id == id && !status.phase.has_stopped())
+        };
         while !self.is_draining() && job.status().await.map_or(true, is_open) {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -10,9 +10,9 @@ use super::{Contact, Submitter, beside};
 use crate::host::{Feed, feed};
 use crate::link::Link;
 use crate::link::tree::{self, Durability};
-use crate::link::wire::{self, Sink, Source};
+use crate::link::wire::{self, WireReader, WireWriter};
 use crate::origin::{Attempt, Origin, Versions};
-use crate::protocol::{Event, Order, Plan, Ready, Request, Setback, VERSION, Verdict};
+use crate::protocol::{AttemptError, AttemptResult, Event, Order, Plan, Ready, Request, VERSION};
 use crate::recording::{Fault, Recording};
 use crate::stored::{RestPolicy, Text};
 
@@ -30,14 +30,14 @@ impl Remote {
         plan: Plan,
         submitter: &Submitter,
         has_crashed: impl Future<Output = bool> + Send + 'static,
-    ) -> Result<(Arc<Self>, Ready), Setback> {
+    ) -> Result<(Arc<Self>, Ready), AttemptError> {
         let bases = submitter.origin.bases(&plan).await.map_err(|reason| {
             submitter.origin.fail(&reason);
-            Setback::Stopped
+            AttemptError::Stopped
         })?;
 
         let (mut from, mut to) = tokio::io::split(link.open().await?);
-        let brief = async {
+        let prepare_machine = async {
             wire::send(
                 &mut to,
                 Request::Start { version: VERSION.to_owned(), silence: submitter.lease },
@@ -59,9 +59,11 @@ impl Remote {
             let senders = submitter.senders.with(bases);
             tokio::try_join!(announce, senders.serve(stream)).map(drop)
         };
-        // The host notices any fault of the briefing, and names it.
-        let ready = beside(Contact::readiness(&mut from), brief).await?;
+
+        // The host notices any fault in this exchange, and reports it.
+        let ready = beside(Contact::readiness(&mut from), prepare_machine).await?;
         link.set_silence(submitter.lease);
+
         let remote = Self {
             contact: Contact::new(link, from.unsplit(to), has_crashed),
             plan,
@@ -78,13 +80,16 @@ impl Remote {
         feed: Option<Feed<'_>>,
         recording: &Recording,
         stop: impl Future<Output = ()>,
-    ) -> Verdict {
+    ) -> AttemptResult {
         let _listed = self.contact.tasks.add(self.plan.id, order.index + 1);
+
         let transferred = versions_of_transfers(order).await;
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+
         let (mut from, mut to) = tokio::io::split(self.contact.link.open().await?);
         let running = scopeguard::guard((), |()| self.stop(number));
         wire::send(&mut to, Request::Run(number, order.clone())).await?;
+
         let exchange = async {
             if let Event::Ended(verdict) = wire::receive(&mut from).await? {
                 return *verdict;
@@ -94,8 +99,10 @@ impl Remote {
                 Err(setback) = self.upload(order, feed, &mut to) => Err(setback),
             }
         };
+
         let mut ran = beside(exchange, stop.map(|()| self.stop(number))).await?;
         ScopeGuard::into_inner(running);
+
         if let Some(versions) = transferred.filter(|_| ran.failure.is_none()) {
             let paths = order.returns_with(&ran.output.matches);
             let stamp = self.origin.returns.stamp(
@@ -112,6 +119,7 @@ impl Remote {
                 }
             }
         }
+
         Ok(ran)
     }
 
@@ -131,8 +139,8 @@ impl Remote {
         &self,
         order: &Order,
         feed: Option<Feed<'_>>,
-        to: &mut impl Sink,
-    ) -> Result<(), Setback> {
+        to: &mut impl WireWriter,
+    ) -> Result<(), AttemptError> {
         let description = &self.plan.description;
         if description.files.is_some()
             && tree::send(to, description.folder.as_path(), &order.transfers).await.is_err()
@@ -148,25 +156,26 @@ impl Remote {
         &self,
         order: &Order,
         recording: &Recording,
-        from: &mut impl Source,
-    ) -> Verdict {
+        from: &mut impl WireReader,
+    ) -> AttemptResult {
         let mut staged = None;
         let mut matches = Vec::new();
+
         let mut ran = loop {
             match wire::receive_with(from).await? {
                 (Event::Output(stream), bytes) => {
                     recording.add_kept(stream, &bytes).map_err(|fault| match fault {
-                        Fault::OfTask(reason) => Setback::OfTask(reason),
-                        Fault::OfMachine(reason) => Setback::OfSubmitter(reason),
+                        Fault::OfTask(reason) => AttemptError::OfTask(reason),
+                        Fault::OfMachine(reason) => AttemptError::OfSubmitter(reason),
                     })?
                 }
                 (Event::Files(found), _) => {
                     // A host must not choose where this machine writes.
-                    let is_asked = |it: &Text| {
-                        order.patterns.iter().any(|pattern| pattern.matches(it.as_path()))
+                    let is_asked = |found_path: &Text| {
+                        order.patterns.iter().any(|pattern| pattern.matches(found_path.as_path()))
                     };
                     if !found.iter().all(is_asked) {
-                        return Err(Setback::Lost);
+                        return Err(AttemptError::Lost);
                     }
                     let paths = order.returns_with(&found);
                     staged = self.origin.returns.stage(self.attempt(order), paths, from).await?;
@@ -174,38 +183,44 @@ impl Remote {
                 }
                 (Event::Rest, _) => self.receive_rest(order, from).await?,
                 (Event::Ended(verdict), _) => break (*verdict)?,
-                (Event::Admitted, _) => return Err(Setback::Lost),
+                (Event::Admitted, _) => return Err(AttemptError::Lost),
             }
         };
+
         ran.output.matches = matches;
         if ran.failure.is_none() && order.has_returns() {
-            ran.output.new_paths = staged.ok_or(Setback::Lost)?.keep();
+            ran.output.new_paths = staged.ok_or(AttemptError::Lost)?.keep();
         }
         Ok(ran)
     }
 
-    async fn receive_rest(&self, order: &Order, from: &mut impl Source) -> Result<(), Setback> {
+    async fn receive_rest(
+        &self,
+        order: &Order,
+        from: &mut impl WireReader,
+    ) -> Result<(), AttemptError> {
         let RestPolicy::Return(folder) = &self.plan.parameters.rest else {
-            return Err(Setback::Lost);
+            return Err(AttemptError::Lost);
         };
+
         let first = folder.as_path().join((order.index + 1).to_string());
         // An earlier attempt or job can have left its files under this number.
         let further = (2..).map(|count: u32| first.with_extension(count.to_string()));
         let mut places = std::iter::once(first.clone()).chain(further);
-        let place = places.find(|it| it.symlink_metadata().is_err()).unwrap_or_default();
+        let place = places.find(|path| path.symlink_metadata().is_err()).unwrap_or_default();
 
         match tree::receive(from, std::slice::from_ref(&place), Durability::Synced).await {
             // The host keeps what it cannot send.
             Ok(()) | Err(tree::Fault::Unreadable(_)) => Ok(()),
-            Err(tree::Fault::Link) => Err(Setback::Lost),
+            Err(tree::Fault::Link) => Err(AttemptError::Lost),
             Err(tree::Fault::Unwritable(_, error)) => {
-                Err(Setback::OfSubmitter(format!("cannot write to {place:?}: {error}")))
+                Err(AttemptError::OfSubmitter(format!("cannot write to {place:?}: {error}")))
             }
         }
     }
 }
 
 async fn versions_of_transfers(order: &Order) -> Option<Versions> {
-    let transfers = Some(order.transfers.clone()).filter(|it| !it.is_empty())?;
+    let transfers = Some(order.transfers.clone()).filter(|transfers| !transfers.is_empty())?;
     Some(althing_process::blocking(move || Versions::read(&transfers)).await)
 }

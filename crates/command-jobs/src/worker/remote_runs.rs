@@ -50,11 +50,11 @@ impl RemoteRuns {
 impl RemoteRun {
     /// Waits for the command on behalf of `task`. Returns `None` if an earlier holder has got its
     /// result, or if the task loses its lease. The command then waits for a further holder for
-    /// the time of `patience`.
+    /// the time of `grace`.
     pub(super) async fn follow(
         self: Arc<Self>,
         task: &Task<Input>,
-        patience: Duration,
+        grace: Duration,
     ) -> Option<EndedRun> {
         let end = async {
             let mut run = self.run.lock().await;
@@ -76,7 +76,7 @@ impl RemoteRun {
         }
 
         althing_spawn::task(async move {
-            tokio::time::sleep(patience).await;
+            tokio::time::sleep(grace).await;
             drop(self);
         });
         None

@@ -15,9 +15,10 @@ use tokio::time::Instant;
 use super::colleagues::Colleagues;
 use crate::protocol::Plan;
 
-/// The least number of attempts of a task whose files find no room. Its command has not run.
+/// The least number of attempts of a task whose files did not fit the disk. Its command has not
+/// run.
 const TRIES_FOR_ROOM: u32 = 3;
-/// How long a sound machine leaves a task to others, which may be busy for much longer.
+/// How long a healthy machine leaves a task to others, which may be busy for much longer.
 const DECLINE_TIME_MAX: Duration = Duration::from_secs(60);
 /// The number of declined tasks that a machine remembers.
 const DECLINED_MAX: usize = 10_000;
@@ -42,6 +43,7 @@ pub(super) struct History {
     is_stored: bool,
 }
 
+/// Where the next attempt of a failed task runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
     Here,
@@ -49,11 +51,13 @@ pub(super) enum Next {
     Nowhere,
 }
 
+/// A machine's decision to leave a task to another one.
 pub(super) struct Decline {
     /// Whether the machine has found nothing else to do since it last declined this task.
     pub(super) is_idle: bool,
 }
 
+/// The tasks that a machine has left to others.
 #[derive(Default)]
 struct Declined {
     since: BTreeMap<u64, Instant>,
@@ -83,16 +87,19 @@ impl Retries {
         let is_unwanted = history.machines.contains(&self.colleagues.member.name)
             || is_failing && history.is_stored;
         let declines = is_unwanted && self.has_better_machine(history, is_failing).await;
+
         let mut declined = self.declined.lock();
         if declined.since.len() >= DECLINED_MAX {
             *declined = Declined::default();
         }
+
         if declines {
             let since = *declined.since.entry(history.index).or_insert_with(Instant::now);
             if is_failing || since.elapsed() < DECLINE_TIME_MAX {
                 return Some(Decline { is_idle: !declined.recent.insert(history.index) });
             }
         }
+
         declined.recent.clear();
         None
     }
@@ -100,13 +107,16 @@ impl Retries {
     pub(super) async fn after_failure(&self, history: &mut History, is_failing: bool) -> Next {
         history.failures += 1;
         history.machines.insert(self.colleagues.member.name.clone());
+
         if history.failures >= self.tries.max(if history.lacked_room { TRIES_FOR_ROOM } else { 1 })
         {
             return Next::Nowhere;
         }
+
         if !self.has_better_machine(history, is_failing).await {
             return Next::Here;
         }
+
         history.is_stored = true;
         let write =
             Write::put(self.key(history.index), json!(history).to_string()).ttl(HISTORY_TTL);
@@ -128,8 +138,8 @@ impl Retries {
     }
 
     async fn has_better_machine(&self, history: &History, is_failing: bool) -> bool {
-        let sound = Box::pin(self.colleagues.read()).await.sound;
-        sound.iter().any(|name| is_failing || !history.machines.contains(name))
+        let healthy = Box::pin(self.colleagues.read()).await.healthy;
+        healthy.iter().any(|name| is_failing || !history.machines.contains(name))
     }
 
     fn key(&self, index: u64) -> String {
