@@ -11,7 +11,7 @@ pub fn without_secrets(address: &str) -> String {
     let Some((scheme, rest)) = address.split_once(':') else { return String::new() };
     let slashes = if rest.starts_with("//") { "//" } else { "" };
     let rest = &rest[slashes.len()..];
-    let (rest, query) = rest.split_once(['?', '#']).map_or((rest, ""), |it| (it.0, "?…"));
+    let (rest, query) = rest.split_once(['?', '#']).map_or((rest, ""), |(path, _)| (path, "?…"));
     format!("{scheme}:{slashes}{}{query}", rest.rsplit('@').next().unwrap_or_default())
 }
 
@@ -24,11 +24,13 @@ impl Address {
     /// The error does not quote the text, because a URL can contain a password.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         if let Some(task) = text.strip_prefix(TASK_SCHEME) {
-            let parts = task.split_once('/').filter(|it| !it.1.is_empty());
+            let parts = task.split_once('/').filter(|(_, name)| !name.is_empty());
             let (queue, name) = parts.ok_or("a task needs a queue and a name")?;
-            GroupName::new(queue, GroupName::DEFAULT).map_err(|it| it.message().to_owned())?;
+            GroupName::new(queue, GroupName::DEFAULT)
+                .map_err(|error| error.message().to_owned())?;
             return Ok(Self::Task { queue: queue.to_owned(), name: name.to_owned() });
         }
+
         match Url::parse(text) {
             Ok(url) if matches!(url.scheme(), "http" | "https") => Ok(Self::Http(url)),
             Ok(_) => Err("unsupported scheme".to_owned()),

@@ -14,9 +14,11 @@ use crate::tasks::step::{Answer, RESULT_BYTES_MAX};
 
 /// A call is reported as failing after this many failures, or once it costs this much time.
 const REPORT_AFTER: (u32, Duration) = (4, Duration::from_secs(1));
+/// Maximum number of failing calls that one status lists.
 const REPORTED_MAX: usize = 64;
 const REASON_BYTES_MAX: usize = 1000;
-/// Maximum size of all results of a saga. One that no step needs is kept only in the first part.
+/// Maximum size of all results of a saga. A result that no step needs is kept only while all
+/// results are under [`RESULT_BYTES_MAX`].
 const RESULTS_BYTES_MAX: usize = 4 * RESULT_BYTES_MAX;
 
 /// The state of a call that has failed, or that waits for a task.
@@ -49,8 +51,8 @@ impl Attempts {
         Duration::from_millis(self.until)
     }
 
-    /// Ends its wait.
-    pub(super) const fn hasten(&mut self) {
+    /// Makes the next attempt due now.
+    pub(super) const fn make_due(&mut self) {
         self.is_sent = false;
         self.until = 0;
     }
@@ -63,7 +65,7 @@ impl Attempts {
 impl Record {
     pub(super) fn attempts_at(&self, call: Call) -> Attempts {
         let first = Attempts { call, failures: 0, serial: 0, is_sent: false, until: 0 };
-        self.attempts.iter().copied().find(|it| it.call == call).unwrap_or(first)
+        self.attempts.iter().copied().find(|attempts| attempts.call == call).unwrap_or(first)
     }
 
     /// Applies the event of an attempt that has started in the state `seen`. Returns whether that
@@ -73,15 +75,18 @@ impl Record {
         if !self.due().contains(&call) {
             return false;
         }
+
         let timeout = self.branches()[number].timeout(operation);
         let is_latest = self.attempts_at(call) == seen;
         let is_slow = matches!(event, Event::Overdue { .. });
         let is_queued = matches!(event, Event::Overdue { is_queued: true });
+
         if !matches!(event, Event::Answered(Answer::Refused(_))) {
             self.note_unanswered(call);
         }
+
         let answer = match event {
-            Event::Answered(Answer::Refused(reason)) if self.awaits_straggler(call) => {
+            Event::Answered(Answer::Refused(reason)) if self.awaits_late_request(call) => {
                 Err(format!("it is refused, but an earlier attempt may still arrive: {reason}"))
             }
             Event::Answered(Answer::Done(result)) => self.keep_result(call, result).map(|()| None),
@@ -99,9 +104,10 @@ impl Record {
             }
             Event::Sent => return false,
         };
+
         match answer {
             Ok(refusal) => {
-                self.attempts.retain(|it| it.call != call);
+                self.attempts.retain(|attempts| attempts.call != call);
                 self.answer(call, refusal);
             }
             Err(error) if is_latest => {
@@ -111,6 +117,7 @@ impl Record {
             }
             Err(_) => return false,
         }
+
         true
     }
 
@@ -123,12 +130,15 @@ impl Record {
         if operation != Operation::Do {
             return Ok(());
         }
-        let user = self.steps.iter().position(|it| it.inputs.values().any(|it| *it == number));
+
+        let user =
+            self.steps.iter().position(|step| step.inputs.values().any(|source| *source == number));
         let limit = if user.is_some() { RESULTS_BYTES_MAX } else { RESULT_BYTES_MAX };
-        let used: usize = self.results.values().map(|it| it.get().len()).sum();
+        let used: usize = self.results.values().map(|result| result.get().len()).sum();
         let room = limit.saturating_sub(used).min(RESULT_BYTES_MAX);
-        let result = result.and_then(|it| body::normalize(it.get()).ok());
-        match (result.filter(|it| it.get() != "null" && it.get().len() <= room), user) {
+        let result = result.and_then(|json| body::normalize(json.get()).ok());
+
+        match (result.filter(|json| json.get() != "null" && json.get().len() <= room), user) {
             (Some(result), _) => _ = self.results.insert(number, result),
             (None, Some(user)) => {
                 return Err(format!(
@@ -141,13 +151,13 @@ impl Record {
     }
 
     pub(super) fn has_failures(&self) -> bool {
-        self.attempts.iter().any(|it| it.failures > 0)
+        self.attempts.iter().any(|attempts| attempts.failures > 0)
     }
 
     /// Prepares a call for a new address. A task at the old one is withdrawn by the next turn.
     pub(super) fn abandon_attempt(&mut self, call: Call) {
         let attempts = self.attempts_at(call);
-        let task = self.address(call).filter(|it| is_task(it)).map(str::to_owned);
+        let task = self.address(call).filter(|address| is_task(address)).map(str::to_owned);
         self.abandoned.extend(task.map(|task| (task, attempts)));
         self.set_attempts(Attempts { serial: attempts.serial.wrapping_add(1), ..attempts });
     }
@@ -155,30 +165,36 @@ impl Record {
     /// Removes the attempts that no longer count, and returns each with its address.
     pub(super) fn take_abandoned(&mut self, due: &[Call]) -> Vec<(String, Attempts)> {
         let mut all = std::mem::take(&mut self.abandoned);
-        for it in Vec::from_iter(self.attempts.extract_if(.., |it| !due.contains(&it.call))) {
-            all.extend(self.address(it.call).map(|address| (address.to_owned(), it)));
+        for attempts in
+            Vec::from_iter(self.attempts.extract_if(.., |attempts| !due.contains(&attempts.call)))
+        {
+            all.extend(self.address(attempts.call).map(|address| (address.to_owned(), attempts)));
         }
         all
     }
 
     fn set_attempts(&mut self, attempts: Attempts) {
-        self.attempts.retain(|it| it.call != attempts.call);
+        self.attempts.retain(|earlier| earlier.call != attempts.call);
         self.attempts.push(attempts);
     }
 
+    /// Records a failed attempt. After the last one, the saga rolls back.
     fn fail(&mut self, attempts: Attempts, error: String, is_slow: bool) {
         let call @ (operation, branch) = attempts.call;
         let failures = attempts.failures.saturating_add(1);
         let rules = &self.branches()[branch];
         let pause = delay_after(rules.backoff(), failures);
-        let is_last = operation == Operation::Do && rules.attempts.is_some_and(|it| failures >= it);
+        let is_last =
+            operation == Operation::Do && rules.attempts.is_some_and(|limit| failures >= limit);
+
         self.set_attempts(Attempts { failures, is_sent: false, ..attempts.waiting(pause) });
         if is_last {
             let reason = format!("step {branch} has failed in attempt {failures}: {error}");
             return self.roll_back(reason);
         }
+
         let is_lasting = is_slow || failures >= REPORT_AFTER.0 || pause >= REPORT_AFTER.1;
-        if let Some(reported) = self.trouble.iter_mut().find(|it| it.call() == call) {
+        if let Some(reported) = self.trouble.iter_mut().find(|failing| failing.call() == call) {
             reported.error = error;
         } else if is_lasting && self.trouble.len() < REPORTED_MAX {
             self.trouble.push(FailingCall { operation, branch, error });

@@ -30,7 +30,7 @@ pub(super) struct Batcher<I, O> {
 struct State<I, O> {
     /// Each item has its size. The callers wait, which bounds their number.
     waiting: VecDeque<(I, usize, Reply<O>)>,
-    /// It ends early if its runtime shuts down.
+    /// The task that makes the requests. It ends early if its runtime shuts down.
     task: Option<AbortHandle>,
 }
 
@@ -65,6 +65,7 @@ impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
                 state.task = Some(task.abort_handle());
             }
         }
+
         match timeout(WAIT_MAX, result).await {
             Ok(Ok(result)) => result,
             _ => Err(Error::new(ErrorKind::Unknown, "the engine has not responded in time")),
@@ -83,10 +84,12 @@ async fn drain<I, O>(
             // The tasks that are ready add their items first.
             None => tokio::task::yield_now().await,
         }
+
         let (items, replies) = state.lock().next_batch();
         if items.is_empty() {
             return;
         }
+
         for (reply, result) in replies.into_iter().zip(request(items).await) {
             // The caller may have stopped waiting.
             let _ = reply.send(result);
@@ -96,14 +99,16 @@ async fn drain<I, O>(
 
 impl<I, O> State<I, O> {
     fn next_batch(&mut self) -> (Vec<I>, Vec<Reply<O>>) {
-        self.waiting.retain(|it| !it.2.is_closed());
+        self.waiting.retain(|(_, _, reply)| !reply.is_closed());
         self.task.take_if(|_| self.waiting.is_empty());
+
         let mut bytes = 0;
-        let fitting = self.waiting.iter().take(ITEMS_MAX).take_while(|it| {
+        let fitting = self.waiting.iter().take(ITEMS_MAX).take_while(|(_, size, _)| {
             let has_room = bytes < BATCH_BYTES_MAX;
-            bytes += it.1;
+            bytes += size;
             has_room
         });
+
         let count = fitting.count();
         self.waiting.drain(..count).map(|(item, _, reply)| (item, reply)).unzip()
     }

@@ -13,7 +13,7 @@ use super::headers::Headers;
 use super::{Operation, body};
 
 const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
-/// It includes the wait for a worker.
+/// The default time limit of a task. It includes the wait for a worker.
 const TASK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The first and the longest pause between two attempts, in seconds.
 const BACKOFF: (f64, f64) = (0.2, 60.0);
@@ -60,7 +60,9 @@ impl Branch {
     }
 
     pub(super) fn addresses(&self) -> impl Iterator<Item = (Operation, &str)> {
-        Operation::ALL.into_iter().filter_map(|it| Some((it, self.address(it)?)))
+        Operation::ALL
+            .into_iter()
+            .filter_map(|operation| Some((operation, self.address(operation)?)))
     }
 
     pub(super) fn set_address(&mut self, operation: Operation, address: String) {
@@ -73,11 +75,11 @@ impl Branch {
     }
 
     pub(super) fn has_task(&self) -> bool {
-        self.addresses().any(|it| is_task(it.1))
+        self.addresses().any(|(_, address)| is_task(address))
     }
 
     pub(super) fn has_url(&self) -> bool {
-        self.addresses().any(|it| !is_task(it.1))
+        self.addresses().any(|(_, address)| !is_task(address))
     }
 
     pub(super) fn timeout(&self, operation: Operation) -> Duration {
@@ -100,18 +102,21 @@ impl Branch {
         }
         self.headers.normalize()?;
         self.body = body::normalize(self.body.get())?;
+
         match self.fault() {
             Some(fault) => Err(Error::new(ErrorKind::Input, format!("{name} {fault}"))),
             None => Ok(()),
         }
     }
 
+    /// Returns what is wrong with the branch, as the end of a sentence about it.
     fn fault(&self) -> Option<&'static str> {
         let is_time = |seconds: f64| (0.001..=Message::DELAY_MAX.as_secs_f64()).contains(&seconds);
         let (first, longest) = self.backoff_seconds.unwrap_or(BACKOFF);
         if !self.timeout_seconds.into_iter().chain([first, longest]).all(is_time) {
             return Some("needs times from 1 ms to 366 days");
         }
+
         if first > longest {
             return Some("needs the first pause of its backoff before the longest");
         }
@@ -121,12 +126,14 @@ impl Branch {
         if !self.headers.is_empty() && !self.has_url() {
             return Some("is a task, which takes no headers; put the values in its body");
         }
+
         if !self.has_task() && self.inputs.is_empty() {
             return None;
         }
         let Some(fields) = body::fields(&self.body) else {
             return Some("needs an object as its body, because it is a task or has inputs");
         };
+
         let is_doubled = self.inputs.keys().any(|name| fields.contains_key(name));
         is_doubled.then_some("has one field both in its body and in its inputs")
     }

@@ -8,7 +8,7 @@ use althing_engine_api::Error;
 use althing_engine_api::engine::Page;
 use futures_util::future::join_all;
 
-use super::record::is_damage;
+use super::record::is_undecodable;
 use super::store::{ARCHIVE, OPEN};
 use super::{Coordinator, Status};
 
@@ -51,34 +51,38 @@ impl<T> Census<T> {
             }
             has_unlisted |= page.is_some();
         }
+
         let mut known = BTreeMap::new();
         let mut changed = Vec::new();
         for (id, (is_open, revision)) in listed {
-            let earlier = last.and_then(|it| it.known.get(&id));
-            known.extend(earlier.map(|it| (id.clone(), it.clone())));
-            if earlier.is_none_or(|it| it.0 != revision) {
+            let earlier = last.and_then(|census| census.known.get(&id));
+            known.extend(earlier.map(|entry| (id.clone(), entry.clone())));
+            if earlier.is_none_or(|(seen, _)| *seen != revision) {
                 changed.push((id, is_open, revision));
             }
         }
-        changed.sort_by_key(|it| Reverse((it.1, it.2)));
+
+        changed.sort_by_key(|(_, is_open, revision)| Reverse((*is_open, *revision)));
         let has_unread = changed.len() > READ_MAX;
         // The stuck ones are among the oldest, which a stream of new ones must not crowd out.
-        let open = changed.partition_point(|it| it.1);
+        let open = changed.partition_point(|(_, is_open, _)| *is_open);
         changed[..open].rotate_right(open.min(READ_MAX / 2));
         changed.truncate(READ_MAX);
-        let found = join_all(changed.iter().map(|it| coordinator.status(&it.0))).await;
+
+        let found = join_all(changed.iter().map(|(id, ..)| coordinator.status(id))).await;
         for ((id, _, revision), status) in changed.into_iter().zip(found) {
             let summary = match status.transpose() {
-                Some(Err(error)) if !is_damage(&error) => return Err(error),
-                status => status.map(|it| Arc::new(summarize(&id, it))),
+                Some(Err(error)) if !is_undecodable(&error) => return Err(error),
+                status => status.map(|status| Arc::new(summarize(&id, status))),
             };
             known.insert(id, (revision, summary));
         }
+
         Ok(Self { known, has_unread, has_unlisted })
     }
 
     /// Returns the summaries by ID.
     pub fn all(&self) -> impl Iterator<Item = (&String, &Arc<T>)> {
-        self.known.iter().filter_map(|(id, it)| Some((id, it.1.as_ref()?)))
+        self.known.iter().filter_map(|(id, (_, summary))| Some((id, summary.as_ref()?)))
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use super::body::invalid_json;
 use super::branch::Branch;
-use super::post::Post;
+use super::post::BatchSender;
 use super::record::{self, Record};
 use super::store::{OPEN, Store};
 use super::waiting::Waiters;
@@ -53,11 +53,11 @@ pub struct Coordinator(pub(super) Arc<Shared>);
 pub(super) struct Shared {
     pub(super) client: Client,
     pub(super) store: Store,
-    pub(super) post: Post,
+    pub(super) post: BatchSender,
     pub(super) waiters: Waiters,
     pub(super) sent: SentStarts,
     pub(super) retry_now: Notify,
-    /// Whether a coordinator runs that does not know the archive. It would run a saga from there
+    /// Whether a coordinator of a version without the archive runs. It would run an archived saga
     /// again if its client repeats the submission.
     pub(super) has_older_peer: AtomicBool,
 }
@@ -76,7 +76,7 @@ impl Coordinator {
             sent,
             client: client.clone(),
             store: Store::new(client),
-            post: Post::new(client),
+            post: BatchSender::new(client),
             waiters: Waiters::default(),
             retry_now: Notify::new(),
             has_older_peer: AtomicBool::new(false),
@@ -177,16 +177,19 @@ impl Coordinator {
             || branch.after.is_some()
             || branch.attempts.is_some()
             || !branch.inputs.is_empty();
-        if is_step || branch.addresses().map(|it| it.0).ne([Operation::Confirm, Operation::Cancel])
-        {
+        let operations = branch.addresses().map(|(operation, _)| operation);
+        if is_step || operations.ne([Operation::Confirm, Operation::Cancel]) {
             return Err(Error::new(ErrorKind::Input, "a reservation needs `confirm` and `cancel`")
                 .with_hint(
                     "only a step has `do`, `undo`, `after`, `inputs`, `attempts` or `pivot`",
                 ));
         }
+
         branch.normalize("the reservation")?;
         self.check_tasks(std::slice::from_ref(&branch)).await?;
-        self.update(id, |it| it.reserve(branch.clone())).await?.ok_or_else(|| unknown_id(id))
+        self.update(id, |record| record.reserve(branch.clone()))
+            .await?
+            .ok_or_else(|| unknown_id(id))
     }
 
     /// Confirms all reservations.
@@ -206,7 +209,9 @@ impl Coordinator {
     /// does not exist, or the engine is unreachable.
     #[compile_once]
     pub async fn cancel(&self, id: &str) -> Result<(), Error> {
-        let cancel = |it: &mut Record| self.0.sent.check(id, it).and_then(|()| it.cancel());
+        let cancel =
+            |record: &mut Record| self.0.sent.check(id, record).and_then(|()| record.cancel());
+
         let start = clock::now();
         while self.update(id, cancel).await?.is_none() {
             self.0.sent.get(id).ok_or_else(|| unknown_id(id))?;
@@ -224,7 +229,7 @@ impl Coordinator {
     /// The engine is unreachable.
     #[compile_once]
     pub async fn status(&self, id: &str) -> Result<Option<Status>, Error> {
-        Ok(self.0.store.load(id).await?.map(|it| Status::new(id, &it.record)))
+        Ok(self.0.store.load(id).await?.map(|stored| Status::new(id, &stored.record)))
     }
 
     /// Returns whether any process [runs](Self::run) a coordinator on this engine.
@@ -268,6 +273,7 @@ impl Coordinator {
     pub(super) async fn create(&self, id: &str, record: Record) -> Result<String, Error> {
         check_id(id)?;
         self.check_tasks(&record.steps).await?;
+
         let wake = || self.0.post.wake(id, record.turn.as_deref());
         while !self.0.store.create(id, &record, wake()).await? {
             let Some(found) = self.0.store.load(id).await? else { continue };
@@ -277,6 +283,7 @@ impl Coordinator {
             }
             return Err(id_in_use(id));
         }
+
         Ok(record.run)
     }
 
@@ -290,14 +297,17 @@ impl Coordinator {
         while let Some(mut stored) = self.0.store.load(id).await? {
             let before = stored.record.clone();
             let output = change(&mut stored.record)?;
+
             if stored.record.encode() == before.encode() {
                 return Ok(Some(output));
             }
+
             if stored.record.decision() != before.decision() {
                 stored.record.turn = Some(new_turn());
             }
+
             if self.0.store.save(id, &stored).await?.is_some() {
-                let turn = stored.record.turn.filter(|it| Some(it) != before.turn.as_ref());
+                let turn = stored.record.turn.filter(|turn| Some(turn) != before.turn.as_ref());
                 self.0.post.wake(id, turn.as_deref()).await;
                 return Ok(Some(output));
             }

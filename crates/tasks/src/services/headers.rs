@@ -26,6 +26,7 @@ impl Headers {
     pub(super) fn normalize(&mut self) -> Result<(), Error> {
         let invalid = |message: String| Err(Error::new(ErrorKind::Input, message));
         let mut bytes = 0;
+
         for (name, value) in std::mem::take(&mut self.0) {
             // A whole line in place of the name has the value too, so this does not quote it.
             let Ok(name) = HeaderName::try_from(name) else {
@@ -42,6 +43,7 @@ impl Headers {
                 return invalid(format!("the header `{name}` is given twice"));
             }
         }
+
         if bytes > Message::HEADERS_BYTES_MAX {
             return invalid("the headers exceed 16 KiB".to_owned());
         }

@@ -19,11 +19,11 @@ use super::request::Request;
 use super::{Operation, metrics};
 use crate::tasks::step::{Answer, RESULT_BYTES_MAX};
 
-/// One service gets at most this part of a coordinator's slots.
-const SHARES: u32 = 4;
+/// One service gets at most the coordinator's slots divided by this number.
+const SLOTS_DIVISOR: u32 = 4;
 /// Calls wait for a busy service only if it has taken or answered one within this time.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// The number of services from which idle ones are forgotten.
+const RESPONSE_WAIT: Duration = Duration::from_secs(1);
+/// Above this number of known services, the idle ones are forgotten.
 const SERVICES_MAX: usize = 1024;
 /// A shorter value is no secret, and hiding it would garble a reason.
 const SECRET_BYTES_MIN: usize = 6;
@@ -44,12 +44,18 @@ impl Http {
     pub(super) fn new(slots: u32) -> Self {
         althing_tls::ensure_default_provider();
         let builder = || Client::builder().redirect(reqwest::redirect::Policy::none());
+
         let client = builder().build().unwrap_or_else(|error| {
             let cause = root_cause(error);
             logging::warn!(cause, "calls to https:// services fail; install ca-certificates");
             builder().tls_certs_only([]).build().expect("this client loads no certificates")
         });
-        Self { client, calls_max: slots.div_ceil(SHARES) as usize, services: Mutex::default() }
+
+        Self {
+            client,
+            calls_max: slots.div_ceil(SLOTS_DIVISOR) as usize,
+            services: Mutex::default(),
+        }
     }
 
     /// Makes one attempt. Returns `None` if the service has too many unanswered calls.
@@ -61,15 +67,18 @@ impl Http {
     ) -> Option<Event> {
         let service = self.service(&url);
         let _permit = service.admit().await?;
+
         let start = clock::now();
         let event = match self.post(url, operation, request).await {
             Ok(answer) => Event::Answered(answer),
             Err(error) if error.is_timeout() => Event::Overdue { is_queued: false },
             Err(error) => Event::Answered(Answer::Failed(root_cause(error))),
         };
+
         if matches!(event, Event::Answered(_)) {
             *service.responsive_at.lock() = clock::now();
         }
+
         let label = match event {
             Event::Answered(Answer::Done(_)) => "done",
             Event::Answered(Answer::Refused(_)) => "refused",
@@ -87,15 +96,17 @@ impl Http {
     ) -> reqwest::Result<Answer> {
         context.0.insert("content-type".to_owned(), "application/json".to_owned());
         context.0.extend(secrets.0.clone());
+
         let mut request = self.client.post(url.clone()).timeout(timeout).body(body);
         for (name, value) in context.0 {
             request = request.header(name, value);
         }
         let response = request.send().await?;
+
         Ok(match response.status() {
             status if status.is_success() => {
                 let body = read_body(response).await;
-                Answer::Done(body.and_then(|it| serde_json::from_slice(&it).ok()))
+                Answer::Done(body.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
             }
             status @ StatusCode::CONFLICT if operation == Operation::Do => {
                 let body = read_body(response).await;
@@ -111,12 +122,14 @@ impl Http {
     fn service(&self, url: &Url) -> Arc<Service> {
         let mut services = self.services.lock();
         if services.len() > SERVICES_MAX {
-            services.retain(|_, it| Arc::strong_count(it) > 1);
+            services.retain(|_, service| Arc::strong_count(service) > 1);
         }
+
         let service = services.entry(url.authority().to_owned()).or_insert_with(|| {
             let permits = Semaphore::new(self.calls_max);
             Arc::new(Service { permits, responsive_at: Mutex::default() })
         });
+
         if Arc::strong_count(service) == 1 {
             *service.responsive_at.lock() = clock::now();
         }
@@ -126,12 +139,13 @@ impl Http {
 
 impl Service {
     async fn admit(&self) -> Option<SemaphorePermit<'_>> {
-        let patience = || PATIENCE.saturating_sub(clock::since(*self.responsive_at.lock()));
+        let remaining_wait =
+            || RESPONSE_WAIT.saturating_sub(clock::since(*self.responsive_at.lock()));
         let mut permit = pin!(self.permits.acquire());
         loop {
-            match timeout(patience(), &mut permit).await {
+            match timeout(remaining_wait(), &mut permit).await {
                 Ok(permit) => return permit.ok(),
-                Err(_) if patience().is_zero() => return None,
+                Err(_) if remaining_wait().is_zero() => return None,
                 Err(_) => {}
             }
         }
@@ -143,20 +157,24 @@ async fn read_body(mut response: Response) -> Option<Vec<u8>> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.ok()? {
         body.extend_from_slice(&chunk);
+
         if body.len() > RESULT_BYTES_MAX {
             return None;
         }
     }
-    Some(body).filter(|it| !it.trim_ascii().is_empty())
+    Some(body).filter(|body| !body.trim_ascii().is_empty())
 }
 
 /// A service can quote the request in its reason, which operators see.
 fn without_secrets(reason: String, url: &Url, headers: &Headers) -> String {
-    let query = url.query().unwrap_or_default().split('&').filter_map(|it| it.split_once('='));
-    let of_url = query.map(|it| it.1).chain(url.password());
-    let of_url = of_url.flat_map(|it| [it.into(), percent_decode_str(it).decode_utf8_lossy()]);
-    let words = headers.0.values().flat_map(|it| it.split([' ', ';', '=', ','])).map(Into::into);
-    let secrets = of_url.chain(words).filter(|it| it.len() >= SECRET_BYTES_MIN);
+    let query = url.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
+    let of_url = query.map(|(_, value)| value).chain(url.password());
+    let of_url =
+        of_url.flat_map(|value| [value.into(), percent_decode_str(value).decode_utf8_lossy()]);
+    let words =
+        headers.0.values().flat_map(|value| value.split([' ', ';', '=', ','])).map(Into::into);
+    let secrets = of_url.chain(words).filter(|secret| secret.len() >= SECRET_BYTES_MIN);
+
     let forms = secrets.flat_map(|secret| {
         let in_json = secret.replace('\\', r"\\").replace('"', r#"\""#);
         [in_json.replace('/', r"\/"), in_json, secret.into_owned()]
@@ -167,6 +185,7 @@ fn without_secrets(reason: String, url: &Url, headers: &Headers) -> String {
 /// Returns the innermost cause of an HTTP error, which is more specific than the error itself.
 fn root_cause(error: reqwest::Error) -> String {
     let error = error.without_url();
-    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source());
+    let causes =
+        std::iter::successors(Some(&error as &dyn std::error::Error), |cause| cause.source());
     causes.last().map_or_else(String::new, ToString::to_string)
 }

@@ -8,7 +8,7 @@ use althing_macros::compile_once;
 use futures_util::future::{join_all, try_join_all};
 use futures_util::{Stream, TryStreamExt as _, stream};
 
-use super::record::is_damage;
+use super::record::is_undecodable;
 use super::store::{ARCHIVE, OPEN};
 use super::{Coordinator, Status};
 
@@ -32,7 +32,8 @@ impl Coordinator {
         &self,
         first: Page,
     ) -> impl Stream<Item = Result<Status, Error>> + Send + use<> {
-        self.scan_under(&[OPEN], first).try_filter(|it| std::future::ready(!it.is_finished()))
+        self.scan_under(&[OPEN], first)
+            .try_filter(|status| std::future::ready(!status.is_finished()))
     }
 
     /// Returns one page of IDs. Each has a revision, which changes whenever its status does.
@@ -46,9 +47,12 @@ impl Coordinator {
         while let Some(current) = next.take_if(|_| ids.len() < page.limit()) {
             let listed;
             (listed, next) = self.names_under(&[OPEN, ARCHIVE], current).await?;
-            let found = try_join_all(listed.iter().map(|it| self.exists(&it.0))).await?;
-            ids.extend(listed.into_iter().zip(found).filter(|it| it.1).map(|it| it.0));
+            let found = try_join_all(listed.iter().map(|(id, _)| self.exists(id))).await?;
+            ids.extend(
+                listed.into_iter().zip(found).filter_map(|(id, exists)| exists.then_some(id)),
+            );
         }
+
         ids.truncate(page.limit());
         Ok(ids)
     }
@@ -65,6 +69,7 @@ impl Coordinator {
                 all.entry(id).or_insert(revision);
             }
         }
+
         let listed = Vec::from_iter(all.into_iter().take(page.limit()));
         let next = listed.get(page.limit() - 1).map(|last| page.after(&last.0));
         Ok((listed, next))
@@ -72,8 +77,8 @@ impl Coordinator {
 
     async fn exists(&self, id: &str) -> Result<bool, Error> {
         match self.0.store.load(id).await {
-            Err(error) if is_damage(&error) => Ok(true),
-            found => found.map(|it| it.is_some()),
+            Err(error) if is_undecodable(&error) => Ok(true),
+            found => found.map(|stored| stored.is_some()),
         }
     }
 
@@ -84,9 +89,10 @@ impl Coordinator {
     ) -> impl Stream<Item = Result<Status, Error>> + Send + use<> {
         let read_page = move |(this, page): (Self, Option<Page>)| async move {
             let Some(page) = page else { return Ok::<_, Error>(None) };
+
             let (listed, next) = this.names_under(roots, page).await?;
-            let mut found = join_all(listed.iter().map(|it| this.status(&it.0))).await;
-            found.retain(|it| !it.as_ref().is_err_and(is_damage));
+            let mut found = join_all(listed.iter().map(|(id, _)| this.status(id))).await;
+            found.retain(|status| !status.as_ref().is_err_and(is_undecodable));
             let found = Vec::from_iter(found.into_iter().filter_map(Result::transpose));
             Ok(Some((stream::iter(found), (this, next))))
         };

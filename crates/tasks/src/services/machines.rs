@@ -26,14 +26,17 @@ impl Machine {
     ) -> Self {
         let mut machine = Saga::new(plan(steps).expect("the plan was validated"));
         // No `do` is recorded after an `undo`, so this preserves the order of arrival.
-        for &(_, step, is_refused) in answers.iter().filter(|it| it.0 == Operation::Do) {
+        for &(_, step, is_refused) in
+            answers.iter().filter(|(operation, ..)| *operation == Operation::Do)
+        {
             let response = if is_refused { Response::Refused } else { Response::Done };
             machine.record_response(saga::Call::Do(step), response);
         }
+
         if is_cancelled {
             machine.cancel();
         }
-        for &(_, step, _) in answers.iter().filter(|it| it.0 != Operation::Do) {
+        for &(_, step, _) in answers.iter().filter(|(operation, ..)| *operation != Operation::Do) {
             machine.record_response(saga::Call::Undo(step), Response::Done);
         }
         Self::Saga(machine)
@@ -73,7 +76,9 @@ impl Machine {
     /// Returns whether all is done or all is undone, or `None` if it is unfinished.
     pub(super) fn outcome(&self) -> Option<bool> {
         match self {
-            Self::Saga(machine) => machine.outcome().map(|it| it == saga::Outcome::Completed),
+            Self::Saga(machine) => {
+                machine.outcome().map(|outcome| outcome == saga::Outcome::Completed)
+            }
             Self::Tcc(machine) => {
                 machine.is_complete().then(|| machine.decision() == Some(Decision::Commit))
             }

@@ -12,7 +12,7 @@ use super::machines::Call;
 use super::record::{Record, unix_time};
 
 /// How long after the end of its attempt a request may still reach a service.
-const STRAGGLER_TIME: Duration = Duration::from_secs(300);
+const LATE_REQUEST_TIME: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PivotRequests {
@@ -39,16 +39,18 @@ impl Record {
         turn: u32,
         start: impl Fn(&Self, Call) -> Duration,
     ) -> bool {
-        let Some(number) = self.steps.iter().position(|it| it.pivot) else { return false };
+        let Some(number) = self.steps.iter().position(|step| step.pivot) else { return false };
         let call = (Operation::Do, number);
+
         let is_calling = self.is_pivot_url(call)
             && self.due().contains(&call)
             && start(self, call) <= unix_time();
         let caller = is_calling.then_some(turn);
         let before = std::mem::replace(&mut self.pivot_requests.caller, caller);
-        if before.is_some_and(|it| it != turn) {
+
+        if before.is_some_and(|earlier| earlier != turn) {
             let timeout = self.steps[number].timeout(Operation::Do);
-            self.pivot_requests.expect_for(timeout + STRAGGLER_TIME);
+            self.pivot_requests.expect_for(timeout + LATE_REQUEST_TIME);
         }
         before != caller
     }
@@ -59,11 +61,11 @@ impl Record {
 
     pub(super) fn note_unanswered(&mut self, call: Call) {
         if self.is_pivot_url(call) {
-            self.pivot_requests.expect_for(STRAGGLER_TIME);
+            self.pivot_requests.expect_for(LATE_REQUEST_TIME);
         }
     }
 
-    pub(super) fn awaits_straggler(&self, (_, number): Call) -> bool {
+    pub(super) fn awaits_late_request(&self, (_, number): Call) -> bool {
         self.branches()[number].pivot && unix_time().as_secs() < self.pivot_requests.arrive_until
     }
 
@@ -93,7 +95,7 @@ mod tests {
             let refusal = Event::Answered(Answer::Refused("sold out".to_owned()));
             record.apply(record.attempts_at((Operation::Do, 0)), refusal);
             assert_eq!(record.decision(), decision);
-            tokio::time::advance(STRAGGLER_TIME).await;
+            tokio::time::advance(LATE_REQUEST_TIME).await;
         }
     }
 }

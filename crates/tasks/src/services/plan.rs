@@ -118,9 +118,12 @@ impl Plan {
         if steps.len() > STEPS_MAX {
             return Err(invalid(format!("a saga has at most {STEPS_MAX} steps")));
         }
-        machines::plan(steps.iter().map(|it| &it.after)).map_err(|it| invalid(it.to_string()))?;
+
+        machines::plan(steps.iter().map(|step| &step.after))
+            .map_err(|error| invalid(error.to_string()))?;
         headers.normalize()?;
         let trace = headers.take_trace();
+
         for (number, step) in steps.iter_mut().enumerate() {
             if step.action.is_none() || step.confirm.is_some() || step.cancel.is_some() {
                 return Err(invalid(format!("step {number} needs `do`, and can have `undo`")));
@@ -130,6 +133,7 @@ impl Plan {
                 step.headers.inherit(&headers);
             }
         }
+
         check_inputs(&steps)?;
         check_pivot(&steps)?;
         Ok(Record { steps, trace, ..Record::new(Kind::Saga, timeout_seconds) })
@@ -150,8 +154,9 @@ impl From<Definition> for Plan {
 impl From<Saga> for Plan {
     fn from(saga: Saga) -> Self {
         let action = |Step { action, undo, after, body }| {
-            let action = Action::new(action).undo(undo).with(|it| it.body = body::text_of(&body));
-            action.with(|it| it.after = after)
+            let action =
+                Action::new(action).undo(undo).with(|branch| branch.body = body::text_of(&body));
+            action.with(|branch| branch.after = after)
         };
         saga.steps.into_iter().map(action).fold(Self::new(), Self::step)
     }
@@ -166,13 +171,13 @@ impl Action {
     /// Returns a step that runs `task` on a worker of `queue`.
     pub fn task<T: Task>(queue: &str, task: &T) -> Self {
         let body = format::fields(task);
-        let body = body.and_then(|it| RawValue::from_string(it).map_err(invalid_json));
+        let body = body.and_then(|json| RawValue::from_string(json).map_err(invalid_json));
         Self::new(address::of_task(queue, T::NAME)).with_body(body)
     }
 
     /// Sets the address that compensates for the step. Without one, a rollback passes over it.
     pub fn undo(self, address: impl Into<String>) -> Self {
-        self.with(|it| it.undo = Some(address.into()))
+        self.with(|branch| branch.undo = Some(address.into()))
     }
 
     /// Sets the task that compensates for the step. It gets the same arguments.
@@ -183,7 +188,7 @@ impl Action {
     /// Marks a step that cannot be undone. Once it may have started, only its own refusal undoes
     /// the saga. The steps after it are retried until they succeed.
     pub fn pivot(self) -> Self {
-        self.with(|it| it.pivot = true)
+        self.with(|branch| branch.pivot = true)
     }
 
     /// Sets the JSON body of both calls. The fields of an object are the arguments of a task.
@@ -194,35 +199,37 @@ impl Action {
     /// Adds the result of an earlier `step` to the body, as `field`. With the step's own number,
     /// only the undo gets the field, which is `null` if no result has arrived.
     pub fn input(self, field: &str, step: usize) -> Self {
-        self.with(|it| _ = it.inputs.insert(field.to_owned(), step))
+        self.with(|branch| _ = branch.inputs.insert(field.to_owned(), step))
     }
 
     /// Sets the earlier steps that must complete first. The default is the previous step.
     pub fn after(self, steps: impl IntoIterator<Item = usize>) -> Self {
-        self.with(|it| it.after = Some(steps.into_iter().collect()))
+        self.with(|branch| branch.after = Some(steps.into_iter().collect()))
     }
 
     /// Adds a header to its HTTP calls. No status or log shows the value.
     pub fn header(self, name: &str, value: impl Into<String>) -> Self {
-        self.with(|it| _ = it.headers.0.insert(name.to_owned(), value.into()))
+        self.with(|branch| _ = branch.headers.0.insert(name.to_owned(), value.into()))
     }
 
     /// Sets the time after which an attempt has failed. The default is 10 seconds for a URL, and a
     /// minute for a task.
     pub fn timeout(self, time: Duration) -> Self {
-        self.with(|it| it.timeout_seconds = Some(time.as_secs_f64()))
+        self.with(|branch| branch.timeout_seconds = Some(time.as_secs_f64()))
     }
 
     /// Undoes the saga after this many failed attempts. There is no limit by default, and never one
     /// for an undo.
     pub fn attempts(self, attempts: u32) -> Self {
-        self.with(|it| it.attempts = Some(attempts))
+        self.with(|branch| branch.attempts = Some(attempts))
     }
 
     /// Sets the pause before the second attempt, and the limit up to which it doubles. The defaults
     /// are 200 ms and a minute.
     pub fn backoff(self, first: Duration, longest: Duration) -> Self {
-        self.with(|it| it.backoff_seconds = Some((first.as_secs_f64(), longest.as_secs_f64())))
+        self.with(|branch| {
+            branch.backoff_seconds = Some((first.as_secs_f64(), longest.as_secs_f64()))
+        })
     }
 
     fn with_body(self, body: Result<Box<RawValue>, Error>) -> Self {
@@ -239,9 +246,9 @@ impl Action {
 
 /// Fails unless each input is certain to exist when its step starts.
 fn check_inputs(steps: &[Branch]) -> Result<(), Error> {
-    for (number, step) in steps.iter().enumerate().filter(|it| !it.1.inputs.is_empty()) {
+    for (number, step) in steps.iter().enumerate().filter(|(_, step)| !step.inputs.is_empty()) {
         let awaited = awaited_by(steps, number);
-        if let Some(source) = step.inputs.values().find(|it| !awaited.contains(it)) {
+        if let Some(source) = step.inputs.values().find(|source| !awaited.contains(source)) {
             let message = format!(
                 "step {number} takes the result of step {source}, but does not wait for it"
             );
@@ -253,12 +260,13 @@ fn check_inputs(steps: &[Branch]) -> Result<(), Error> {
 
 /// Fails if anything but the pivot's own refusal could undo the saga once the pivot has started.
 fn check_pivot(steps: &[Branch]) -> Result<(), Error> {
-    let Some(pivot) = steps.iter().position(|it| it.pivot) else { return Ok(()) };
+    let Some(pivot) = steps.iter().position(|step| step.pivot) else { return Ok(()) };
+
     let fault = if awaited_by(steps, pivot).len() <= pivot {
         "it must wait for all earlier steps"
     } else if (pivot..steps.len()).any(|later| !awaited_by(steps, later).contains(&pivot)) {
         "all later steps must wait for it"
-    } else if steps[pivot..].iter().any(|it| it.undo.is_some() || it.attempts.is_some()) {
+    } else if steps[pivot..].iter().any(|step| step.undo.is_some() || step.attempts.is_some()) {
         "neither it nor a later step can have `undo` or `attempts`"
     } else {
         return Ok(());

@@ -15,16 +15,17 @@ use crate::tasks::step::TURNS_QUEUE;
 
 /// The longest time that a caller waits for a message which the sweep can send as well.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The number of queues from which idle ones are forgotten.
+/// Above this number of known queues, the idle ones are forgotten.
 const QUEUES_MAX: usize = 256;
 
-pub(super) struct Post {
+/// Sends messages to queues, in batches.
+pub(super) struct BatchSender {
     pub(super) client: Client,
     /// One for each queue, so that a blocked queue holds up no other.
     batchers: Mutex<BTreeMap<String, Arc<Batcher<Message, ()>>>>,
 }
 
-impl Post {
+impl BatchSender {
     pub(super) fn new(client: &Client) -> Self {
         Self { client: client.clone(), batchers: Mutex::default() }
     }
@@ -53,7 +54,7 @@ impl Post {
     fn batcher(&self, queue: &str) -> Arc<Batcher<Message, ()>> {
         let mut batchers = self.batchers.lock();
         if batchers.len() > QUEUES_MAX {
-            batchers.retain(|_, it| Arc::strong_count(it) > 1);
+            batchers.retain(|_, batcher| Arc::strong_count(batcher) > 1);
         }
         let new = || Arc::new(Batcher::new(&Queue::new(&self.client, queue), send_all));
         batchers.entry(queue.to_owned()).or_insert_with(new).clone()

@@ -55,7 +55,8 @@ pub(super) struct Record {
     /// The ID of the message whose holder makes the calls. Any other message is outdated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) turn: Option<String>,
-    /// Whether an earlier version has written it, which would not find it in the archive.
+    /// Whether it stays out of the archive. An earlier version has written it, and would not find
+    /// it there.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(super) stays: bool,
     #[serde(default, skip_serializing_if = "Headers::is_empty")]
@@ -94,7 +95,7 @@ pub(super) enum Kind {
 impl Record {
     pub(super) fn new(kind: Kind, timeout_seconds: Option<u64>) -> Self {
         let began = unix_time().as_secs();
-        let deadline = timeout_seconds.map(|it| began.saturating_add(it.max(1)));
+        let deadline = timeout_seconds.map(|seconds| began.saturating_add(seconds.max(1)));
         let run = match kind {
             Kind::Saga => format!("{:08x}", rand::random::<u32>()),
             Kind::Tcc => String::new(),
@@ -117,7 +118,7 @@ impl Record {
     }
 
     pub(super) fn encode_checked(&self) -> Result<Vec<u8>, Error> {
-        Some(self.encode()).filter(|it| it.len() <= BYTES_MAX).ok_or_else(|| {
+        Some(self.encode()).filter(|bytes| bytes.len() <= BYTES_MAX).ok_or_else(|| {
             let message =
                 format!("the transaction would exceed the size limit of {BYTES_MAX} bytes");
             Error::new(ErrorKind::Input, message)
@@ -145,16 +146,17 @@ impl Record {
     /// Identifies the request that has created it. A repeated one can have newer headers.
     pub(super) fn fingerprint(&self) -> u64 {
         self.submitted.unwrap_or_else(|| {
-            let steps = Vec::from_iter(self.steps.iter().map(|it| {
+            let steps = Vec::from_iter(self.steps.iter().map(|step| {
                 (
-                    it.pivot,
-                    &it.action,
-                    &it.undo,
-                    &it.after,
-                    &it.inputs,
-                    body::normalize(it.body.get()).ok(),
+                    step.pivot,
+                    &step.action,
+                    &step.undo,
+                    &step.after,
+                    &step.inputs,
+                    body::normalize(step.body.get()).ok(),
                 )
             }));
+
             let mut hasher = fnv::FnvHasher::default();
             hasher.write(&serde_json::to_vec(&(self.kind, steps)).expect("it has a form in JSON"));
             hasher.finish()
@@ -176,7 +178,7 @@ impl Record {
     }
 
     pub(super) fn is_late(&self) -> bool {
-        self.deadline.is_some_and(|it| it <= unix_time().as_secs())
+        self.deadline.is_some_and(|deadline| deadline <= unix_time().as_secs())
     }
 
     pub(super) fn has_expired(&self) -> bool {
@@ -235,13 +237,14 @@ impl Record {
     }
 
     pub(super) fn is_refusable(&self, (operation, number): Call) -> bool {
-        operation == Operation::Do && !self.steps.iter().take(number).any(|it| it.pivot)
+        operation == Operation::Do && !self.steps.iter().take(number).any(|step| step.pivot)
     }
 
     /// Records that a due call has succeeded, or why it is refused.
     pub(super) fn answer(&mut self, (operation, number): Call, refusal: Option<String>) {
         // A late answer must not start the pivot.
         let has_expired = self.has_expired();
+
         match self.kind {
             Kind::Saga => self.answers.push((operation, number, refusal.is_some())),
             Kind::Tcc => _ = self.settled.insert(number),
@@ -252,23 +255,24 @@ impl Record {
 
     /// Returns the pivot, if it may have started. It waits for all earlier steps.
     fn reached_pivot(&self) -> Option<usize> {
-        self.steps.iter().position(|it| it.pivot).filter(|pivot| self.answers.len() >= *pivot)
+        self.steps.iter().position(|step| step.pivot).filter(|pivot| self.answers.len() >= *pivot)
     }
 
     /// Passes over the steps without an undo, and drops what is no longer needed.
     fn advance(&mut self) {
         let due = loop {
             let due = self.due();
-            let skipped = Vec::from_iter(due.iter().filter(|it| self.address(**it).is_none()));
+            let skipped = Vec::from_iter(due.iter().filter(|call| self.address(**call).is_none()));
             if skipped.is_empty() {
                 break due;
             }
-            self.answers.extend(skipped.iter().map(|it| (it.0, it.1, false)));
+            self.answers.extend(skipped.iter().map(|(operation, step)| (*operation, *step, false)));
         };
-        self.trouble.retain(|it| due.contains(&it.call()));
+
+        self.trouble.retain(|failing| due.contains(&failing.call()));
         if due.is_empty() {
             self.ended = Some(unix_time().as_secs());
-            self.branches_mut().iter_mut().for_each(|it| it.headers.0.clear());
+            self.branches_mut().iter_mut().for_each(|branch| branch.headers.0.clear());
         }
     }
 
@@ -276,13 +280,17 @@ impl Record {
     pub(super) fn decision(&self) -> Option<bool> {
         match self.kind {
             Kind::Tcc => self.is_confirmed,
-            Kind::Saga if self.is_cancelled || self.answers.iter().any(|it| it.2) => Some(false),
+            Kind::Saga
+                if self.is_cancelled || self.answers.iter().any(|(.., is_refused)| *is_refused) =>
+            {
+                Some(false)
+            }
             Kind::Saga => self.machine().outcome(),
         }
     }
 
     fn machine(&self) -> Machine {
-        let steps = self.steps.iter().map(|it| &it.after);
+        let steps = self.steps.iter().map(|step| &step.after);
         match self.kind {
             Kind::Saga => Machine::saga(steps, &self.answers, self.is_cancelled),
             Kind::Tcc => Machine::tcc(self.reservations.len(), self.is_confirmed, &self.settled),
@@ -290,17 +298,20 @@ impl Record {
     }
 
     fn checked(self) -> serde_json::Result<Self> {
-        let is_whole = machines::plan(self.steps.iter().map(|it| &it.after)).is_ok()
-            && self.answers.iter().all(|it| it.1 < self.steps.len())
-            && self.steps.iter().all(|it| it.action.is_some())
-            && self.reservations.iter().all(|it| it.confirm.is_some() && it.cancel.is_some());
+        let is_whole = machines::plan(self.steps.iter().map(|step| &step.after)).is_ok()
+            && self.answers.iter().all(|(_, step, _)| *step < self.steps.len())
+            && self.steps.iter().all(|step| step.action.is_some())
+            && self
+                .reservations
+                .iter()
+                .all(|branch| branch.confirm.is_some() && branch.cancel.is_some());
         is_whole.then_some(self).ok_or_else(|| serde_json::Error::custom("a branch is incomplete"))
     }
 }
 
 /// Returns whether `error` is that of a record which cannot be decoded.
-pub(super) fn is_damage(error: &Error) -> bool {
-    std::error::Error::source(error).is_some_and(|it| it.is::<serde_json::Error>())
+pub(super) fn is_undecodable(error: &Error) -> bool {
+    std::error::Error::source(error).is_some_and(|source| source.is::<serde_json::Error>())
 }
 
 /// Deadlines use the wall clock, because machines share them.

@@ -13,7 +13,7 @@ use super::address::{Address, is_task, without_secrets};
 use super::attempts::shortened;
 use super::headers::Headers;
 use super::machines::Call;
-use super::record::{Record, is_damage, unix_time};
+use super::record::{Record, is_undecodable, unix_time};
 use super::store::OPEN;
 use super::{Coordinator, Operation, body};
 use crate::tasks::step::new_turn;
@@ -57,7 +57,7 @@ impl Repair {
         service: Option<&str>,
         headers: impl IntoIterator<Item = (String, String)>,
     ) -> Self {
-        let service = service.map(|it| it.trim_end_matches('/').to_owned());
+        let service = service.map(|service| service.trim_end_matches('/').to_owned());
         Self(Change::Headers(service, Headers(headers.into_iter().collect())))
     }
 
@@ -68,7 +68,7 @@ impl Repair {
 
     /// Replaces the start of all addresses. `from` ends with the host or with a part of the path.
     pub fn move_service(from: &str, to: &str) -> Self {
-        let [from, to] = [from, to].map(|it| it.trim_end_matches('/').to_owned());
+        let [from, to] = [from, to].map(|address| address.trim_end_matches('/').to_owned());
         Self(Change::Move { from, to })
     }
 
@@ -106,12 +106,14 @@ impl Repair {
                 Some(settle(record, *call, reason, result.as_deref())?)
             }
         };
+
         let time = unix_time().as_secs();
         record.interventions.extend(note.map(|it| Intervention { time, note: shortened(&it) }));
         if record.interventions.len() > INTERVENTIONS_MAX {
             record.interventions.remove(0);
         }
-        record.attempts.iter_mut().for_each(|it| it.hasten());
+
+        record.attempts.iter_mut().for_each(|attempts| attempts.make_due());
         record.turn = Some(new_turn());
         Ok(())
     }
@@ -146,13 +148,14 @@ impl Coordinator {
             Change::Retry if !record.has_failures() => Err(inapplicable("no call has failed")),
             _ => repair.apply(record),
         };
+
         let mut count = 0;
         let mut page = Page::new("", Page::LIMIT_MAX);
         loop {
             let listed = self.0.store.kv.list_names(OPEN, &page).await?;
-            for result in join_all(listed.iter().map(|it| self.update(&it.0, apply))).await {
+            for result in join_all(listed.iter().map(|(id, _)| self.update(id, apply))).await {
                 match result {
-                    Err(error) if error.kind() == ErrorKind::Aborted || is_damage(&error) => {}
+                    Err(error) if error.kind() == ErrorKind::Aborted || is_undecodable(&error) => {}
                     result => count += u64::from(result?.is_some()),
                 }
             }
@@ -175,23 +178,28 @@ fn set_headers(
     mut headers: Headers,
 ) -> Result<String, Error> {
     headers.normalize()?;
-    let host = |address: &str| Address::parse(address).ok().map(|it| it.service());
-    let due = BTreeSet::from_iter(record.due().iter().map(|it| record.address(*it).and_then(host)));
+
+    let host = |address: &str| Address::parse(address).ok().map(|parsed| parsed.service());
+    let due =
+        BTreeSet::from_iter(record.due().iter().map(|call| record.address(*call).and_then(host)));
     // One service must not get the token of another.
     if service.is_none() && due.len() > 1 {
         return Err(inapplicable("calls to several services are due").with_hint("name the service"));
     }
+
     let is_meant = |address: &str| match service {
         Some(start) => rest_after(address, start).is_some(),
         None => due.contains(&host(address)),
     };
+
     let mut count = 0;
     for branch in record.branches_mut() {
-        if branch.addresses().any(|it| !is_task(it.1) && is_meant(it.1)) {
+        if branch.addresses().any(|(_, address)| !is_task(address) && is_meant(address)) {
             branch.headers.0.extend(headers.0.clone());
             count += 1;
         }
     }
+
     if count == 0 {
         return Err(inapplicable("the transaction has no HTTP call to that service"));
     }
@@ -208,6 +216,7 @@ fn move_service(record: &mut Record, from: &str, to: &str) -> Result<String, Err
             moved.extend(rest.map(|rest| ((operation, number), format!("{to}{rest}"))));
         }
     }
+
     if moved.is_empty() {
         return Err(inapplicable("no address of the transaction has that start"));
     }
@@ -228,10 +237,12 @@ fn redirect(
     if record.address(call).is_none() {
         return Err(inapplicable(format!("the transaction has no call {operation}:{number}")));
     }
+
     record.submitted = Some(record.fingerprint());
     if record.due().contains(&call) {
         record.abandon_attempt(call);
     }
+
     let branch = &mut record.branches_mut()[number];
     branch.set_address(operation, to);
     branch.normalize(&format!("step {number}"))
@@ -247,6 +258,7 @@ fn settle(
     record.keep_result(call, result.map(body::normalize).transpose()?).map_err(|message| {
         Error::new(ErrorKind::Input, message).with_hint("give the result too")
     })?;
+
     record.done_by_hand.extend((operation == Operation::Do).then_some(number));
     record.answer(call, None);
     Ok(format!("settled {operation}:{number}: {reason}"))
@@ -273,10 +285,12 @@ fn check_settling(
     if reason.is_empty() {
         return Err(Error::new(ErrorKind::Input, "settling a call needs a reason"));
     }
+
     let due = record.due();
     if due.contains(&call) {
         return Ok(());
     }
+
     let hint = due.first().map(|(operation, number)| format!("{operation}:{number} is due"));
     let error = inapplicable(format!("the call {operation}:{number} is not due"));
     Err(hint.into_iter().fold(error, Error::with_hint))

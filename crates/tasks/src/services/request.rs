@@ -39,10 +39,11 @@ fn body_with_inputs(record: &Record, (operation, number): Call) -> String {
     if branch.inputs.is_empty() {
         return branch.body.get().to_owned();
     }
+
     let mut fields = body::fields(&branch.body).unwrap_or_default();
     for (name, source) in &branch.inputs {
         if *source != number || operation != Operation::Do {
-            let result = record.results.get(source).map_or(RawValue::NULL, |it| it);
+            let result = record.results.get(source).map_or(RawValue::NULL, |result| result);
             fields.insert(name.clone(), result);
         }
     }

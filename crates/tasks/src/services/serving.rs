@@ -15,7 +15,7 @@ use althing_work::work::{Attempt, Worker};
 use tokio::time::sleep;
 
 use super::http::Http;
-use super::post::Post;
+use super::post::BatchSender;
 use super::record::Record;
 use super::store::OPEN;
 use super::sweep::{Sweep, report};
@@ -28,7 +28,8 @@ const LEASE: Duration = Duration::from_secs(10);
 /// Only crashes count as attempts at a message, and none may end a transaction.
 const ATTEMPTS: u32 = 1_000_000;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-const PEERS_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a coordinator checks whether one of an older version runs.
+const VERSION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A coordinator's payload in the election. That of a version without the archive is empty.
 const PAYLOAD: &str = "archives";
 
@@ -51,6 +52,7 @@ impl Coordinator {
         metrics::record_sagas(None);
         let http = Arc::new(Http::new(worker.slots().total()));
         let serving = Serving { coordinator: self, worker, http, retention };
+
         let mut last_error = None;
         while !serving.worker.slots().is_draining() {
             let Err(error) = Box::pin(serving.run()).await else { return };
@@ -70,17 +72,19 @@ struct Serving<'a> {
 impl Serving<'_> {
     async fn run(&self) -> Result<(), Error> {
         let prepared = async {
-            self.look_at_peers().await?;
+            self.check_peer_versions().await?;
             self.has_queues().await
         };
+
         let has_queues = tokio::select! {
             has_queues = prepared => has_queues?,
             () = self.worker.slots().draining() => return Ok(()),
         };
+
         tokio::select! {
             result = self.share_work(), if has_queues => result,
             result = self.work_alone(), if !has_queues => result,
-            never = self.follow_peers() => match never {},
+            never = self.keep_checking_versions() => match never {},
             never = self.follow_retries() => match never {},
         }
     }
@@ -111,7 +115,8 @@ impl Serving<'_> {
             leadership = self.client().election(OPEN).campaign(PAYLOAD) => leadership?,
             () = self.worker.slots().draining() => return Ok(()),
         };
-        let post = Post::new(&Client::with_engine(althing_engines::private_memory()));
+
+        let post = BatchSender::new(&Client::with_engine(althing_engines::private_memory()));
         let work = async {
             tokio::select! {
                 result = self.take_turns(&post.client) => result,
@@ -122,13 +127,13 @@ impl Serving<'_> {
         leadership.run(work).await?
     }
 
-    async fn feed(&self, post: &Post) -> Result<(), Error> {
+    async fn feed(&self, post: &BatchSender) -> Result<(), Error> {
         let mut watch = self.client().kv().watch(OPEN);
         loop {
             for change in watch.changed().await? {
                 let Change::Set(entry) = change else { continue };
                 let id = &entry.key[OPEN.len()..];
-                let turn = Record::decode(id, &entry.value).ok().and_then(|it| it.turn);
+                let turn = Record::decode(id, &entry.value).ok().and_then(|record| record.turn);
                 post.wake(id, turn.as_deref()).await;
             }
         }
@@ -137,6 +142,7 @@ impl Serving<'_> {
     async fn take_turns(&self, queues: &Client) -> Result<(), Error> {
         // The sweep can send a turn again as soon as its message is done.
         let consumer = consumer(queues, TURNS_QUEUE).retention(Duration::ZERO).start().await?;
+
         let context = (self.coordinator.0.clone(), self.http.clone());
         let take = move |attempt: Attempt| {
             let (shared, http) = context.clone();
@@ -147,11 +153,13 @@ impl Serving<'_> {
 
     async fn take_starts(&self) -> Result<(), Error> {
         let consumer = consumer(self.client(), STARTS_QUEUE).start().await?;
+
         let coordinator = self.coordinator.clone();
         let start = move |attempt: Attempt| {
             let coordinator = coordinator.clone();
             async move { coordinator.start_from(attempt.message()).await }
         };
+
         let running = self.worker.consume(consumer).run(start);
         #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
         let running = Tasks::new(self.client(), STARTS_QUEUE).relay_during(running);
@@ -170,21 +178,22 @@ impl Serving<'_> {
         }
     }
 
-    async fn sweep(&self, post: &Post) -> Infallible {
+    /// Sends the missing messages of open transactions, and deletes old finished ones.
+    async fn sweep(&self, post: &BatchSender) -> Infallible {
         Sweep { shared: &self.coordinator.0, post, retention: self.retention }.run().await
     }
 
-    async fn follow_peers(&self) -> Infallible {
+    async fn keep_checking_versions(&self) -> Infallible {
         loop {
-            sleep(PEERS_INTERVAL).await;
+            sleep(VERSION_CHECK_INTERVAL).await;
             // The consumers report an outage.
-            let _ = self.look_at_peers().await;
+            let _ = self.check_peer_versions().await;
         }
     }
 
-    async fn look_at_peers(&self) -> Result<(), Error> {
+    async fn check_peer_versions(&self) -> Result<(), Error> {
         let peers = self.client().list_members(Kind::Election, OPEN).await?;
-        let has_older = peers.iter().any(|it| it.payload != PAYLOAD.as_bytes());
+        let has_older = peers.iter().any(|peer| peer.payload != PAYLOAD.as_bytes());
         self.coordinator.0.has_older_peer.store(has_older, Ordering::Relaxed);
         Ok(())
     }

@@ -21,8 +21,8 @@ const START_HEADER: &str = "althing-saga";
 const REMEMBERED_MIN: usize = 10_000;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The starts that one client has sent. Nobody has told it whether their IDs were free, so it must
-/// not take the outcome of another saga for that of its own.
+/// The starts that one client has sent through an outbox. The client does not learn whether their
+/// IDs were free, so it compares a saga with what it has sent before it trusts the outcome.
 #[derive(Clone, Debug, Default)]
 pub struct SentStarts(Arc<Mutex<Fingerprints>>);
 
@@ -47,9 +47,11 @@ impl SentStarts {
         check_id(id)?;
         let record = plan.clone().into_record()?;
         record.encode_checked()?;
+
         let start = Start { id: id.to_owned(), saga: plan.definition, deadline: record.deadline };
         let body = serde_json::to_vec(&start).map_err(invalid_json)?;
         let fingerprint = record.fingerprint();
+
         let mut known = self.0.lock();
         if known.newer.len() == REMEMBERED_MIN {
             known.older = std::mem::take(&mut known.newer);
@@ -88,6 +90,7 @@ impl Coordinator {
             }
             self.create(&id, record).await
         };
+
         started.await.map(drop).map_err(|error| match error.kind() {
             ErrorKind::Input | ErrorKind::Busy => Failure::reject(error),
             _ => Failure::retry_after(RETRY_PAUSE, error),

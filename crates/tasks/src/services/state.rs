@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::Intervention;
 use super::machines::{Call, Machine};
-use super::status::Exact;
+use super::status::ExactJson;
 
 /// A sequence or graph of steps that are either all done or all undone.
 ///
@@ -103,7 +103,7 @@ pub struct Transaction {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub interventions: Vec<Intervention>,
     #[serde(skip)]
-    pub(super) exact: Exact,
+    pub(super) exact: ExactJson,
 }
 
 /// A service call that keeps failing.
@@ -157,9 +157,12 @@ impl FromStr for Operation {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        Self::ALL.into_iter().find(|it| it.to_string().eq_ignore_ascii_case(text)).ok_or_else(
-            || Error::new(ErrorKind::Input, "an operation is `do`, `undo`, `confirm` or `cancel`"),
-        )
+        Self::ALL
+            .into_iter()
+            .find(|operation| operation.to_string().eq_ignore_ascii_case(text))
+            .ok_or_else(|| {
+                Error::new(ErrorKind::Input, "an operation is `do`, `undo`, `confirm` or `cancel`")
+            })
     }
 }
 
@@ -172,7 +175,8 @@ impl Workflow {
             (Self::Tcc { reservations, .. }, Operation::Confirm) => &reservations[number].confirm,
             (Self::Tcc { reservations, .. }, _) => &reservations[number].cancel,
         };
-        self.machine().due().into_iter().map(|it| (it.0, it.1, &**address(it.0, it.1))).collect()
+        let due = self.machine().due().into_iter();
+        due.map(|(operation, number)| (operation, number, &**address(operation, number))).collect()
     }
 
     /// Returns the state of each branch, with the URL that performs or confirms it. A step is
@@ -182,7 +186,10 @@ impl Workflow {
     pub fn branch_states(&self) -> Vec<(&'static str, &str)> {
         match self {
             Self::Saga { saga, answers, .. } => {
-                let state = |number: usize| match answers.iter().rfind(|it| it.1 == number) {
+                let state = |number: usize| match answers
+                    .iter()
+                    .rfind(|(_, step, _)| *step == number)
+                {
                     // A refused step caused the rollback, so show that. It is undone too, but only
                     // as a precaution.
                     _ if answers.contains(&(Operation::Do, number, true)) => "refused",
@@ -191,11 +198,17 @@ impl Workflow {
                     Some(_) if answers.contains(&(Operation::Do, number, false)) => "done",
                     Some(_) => "unknown",
                 };
-                (0..).zip(&saga.steps).map(|(number, it)| (state(number), &*it.action)).collect()
+                (0..)
+                    .zip(&saga.steps)
+                    .map(|(number, step)| (state(number), &*step.action))
+                    .collect()
             }
             Self::Tcc { reservations, settled, .. } => {
                 let state = |number| if settled.contains(&number) { "settled" } else { "open" };
-                (0..).zip(reservations).map(|(number, it)| (state(number), &*it.confirm)).collect()
+                (0..)
+                    .zip(reservations)
+                    .map(|(number, reservation)| (state(number), &*reservation.confirm))
+                    .collect()
             }
         }
     }
@@ -203,7 +216,7 @@ impl Workflow {
     /// Returns the number of branches that have answered and have no due call, and that of all.
     pub fn progress(&self) -> (usize, usize) {
         let states = self.branch_states();
-        let due = BTreeSet::from_iter(self.machine().due().into_iter().map(|it| it.1));
+        let due = BTreeSet::from_iter(self.machine().due().into_iter().map(|(_, number)| number));
         let is_settled = |number: &usize| states[*number].0 != "open" && !due.contains(number);
         ((0..states.len()).filter(is_settled).count(), states.len())
     }
@@ -223,7 +236,7 @@ impl Workflow {
     fn machine(&self) -> Machine {
         match self {
             Self::Saga { saga, answers, is_cancelled } => {
-                Machine::saga(saga.steps.iter().map(|it| &it.after), answers, *is_cancelled)
+                Machine::saga(saga.steps.iter().map(|step| &step.after), answers, *is_cancelled)
             }
             Self::Tcc { reservations, is_confirmed, settled } => {
                 Machine::tcc(reservations.len(), *is_confirmed, settled)

@@ -25,13 +25,13 @@ pub struct Status {
 
 /// The JSON text of the bodies and results.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Exact {
+pub(super) struct ExactJson {
     bodies: Vec<Box<RawValue>>,
     results: BTreeMap<usize, Box<RawValue>>,
 }
 
 /// A transaction equals its serialized copy, which lacks the text.
-impl PartialEq for Exact {
+impl PartialEq for ExactJson {
     fn eq(&self, _: &Self) -> bool {
         true
     }
@@ -70,7 +70,8 @@ impl Status {
             (None, Workflow::Tcc { is_confirmed: None, .. }) => "open",
             (None, _) => "running",
         };
-        let bodies = record.branches().iter().map(|it| it.body.clone()).collect();
+
+        let bodies = record.branches().iter().map(|branch| branch.body.clone()).collect();
         let transaction = Transaction {
             work,
             run: record.run.clone(),
@@ -78,24 +79,28 @@ impl Status {
             deadline: record.deadline,
             trouble: record.trouble.clone(),
             reason: record.reason.clone(),
-            results: record.results.iter().map(|(step, it)| (*step, rounded(it))).collect(),
+            results: record.results.iter().map(|(step, result)| (*step, rounded(result))).collect(),
             interventions: record.interventions.clone(),
-            exact: Exact { bodies, results: record.results.clone() },
+            exact: ExactJson { bodies, results: record.results.clone() },
         };
+
         Self { id: id.to_owned(), state, transaction }
     }
 
     fn serialize_exactly(&self) -> serde_json::Result<String> {
         let Transaction { work, exact, .. } = &self.transaction;
         let field = if matches!(work, Workflow::Saga { .. }) { "steps" } else { "reservations" };
+
         let rounded = serde_json::to_string(self)?;
         let mut document: Object<'_> = from_str(&rounded)?;
         let mut branches: Vec<Object<'_>> = from_str(document[field].get())?;
+
         for (branch, body) in branches.iter_mut().zip(&exact.bodies) {
             branch.insert("body".to_owned(), body);
         }
         let branches = to_raw_value(&branches)?;
         document.insert(field.to_owned(), &branches);
+
         let results = to_raw_value(&exact.results)?;
         if !exact.results.is_empty() {
             document.insert("results".to_owned(), &results);
@@ -105,16 +110,16 @@ impl Status {
 }
 
 fn workflow(record: &Record) -> Workflow {
-    let step = |it: &Branch| Step {
-        action: it.action.clone().unwrap_or_default(),
-        undo: it.undo.clone().unwrap_or_default(),
-        after: it.after.clone(),
-        body: rounded(&it.body),
+    let step = |branch: &Branch| Step {
+        action: branch.action.clone().unwrap_or_default(),
+        undo: branch.undo.clone().unwrap_or_default(),
+        after: branch.after.clone(),
+        body: rounded(&branch.body),
     };
-    let reservation = |it: &Branch| Reservation {
-        confirm: it.confirm.clone().unwrap_or_default(),
-        cancel: it.cancel.clone().unwrap_or_default(),
-        body: rounded(&it.body),
+    let reservation = |branch: &Branch| Reservation {
+        confirm: branch.confirm.clone().unwrap_or_default(),
+        cancel: branch.cancel.clone().unwrap_or_default(),
+        body: rounded(&branch.body),
     };
     match record.kind {
         Kind::Saga => Workflow::Saga {

@@ -38,14 +38,15 @@ pub(super) struct Store {
 
 pub(super) struct Stored {
     pub(super) record: Record,
-    /// That of the open key, if it exists.
+    /// The revision of the open key, if that exists.
     revision: Option<u64>,
     archive: Archive,
 }
 
+/// What the archive holds under the ID.
 enum Archive {
     Has(u64),
-    /// Has the condition under which it has not changed since.
+    /// It has no record. A write under this condition fails if that has changed.
     Lacks(Condition),
 }
 
@@ -70,20 +71,23 @@ impl Store {
         let mut seen = Condition::Absent;
         loop {
             let open = self.read(OPEN, id).await?;
-            let revision = open.as_ref().map(|it| it.revision);
+            let revision = open.as_ref().map(|entry| entry.revision);
             let (archive, entry) = match self.read(ARCHIVE, id).await? {
                 None => (Archive::Lacks(Condition::Absent), open),
-                Some(it) if !it.value.is_empty() => (Archive::Has(it.revision), Some(it)),
-                Some(it) if seen == Condition::Revision(it.revision) => {
+                Some(archived) if !archived.value.is_empty() => {
+                    (Archive::Has(archived.revision), Some(archived))
+                }
+                Some(tombstone) if seen == Condition::Revision(tombstone.revision) => {
                     (Archive::Lacks(seen), open)
                 }
                 // The open key could be the very record that was forgotten, so it is read again.
-                Some(it) => {
-                    seen = Condition::Revision(it.revision);
+                Some(tombstone) => {
+                    seen = Condition::Revision(tombstone.revision);
                     continue;
                 }
             };
-            let record = entry.map(|it| Record::decode(id, &it.value)).transpose()?;
+
+            let record = entry.map(|entry| Record::decode(id, &entry.value)).transpose()?;
             return Ok(record.map(|record| Stored { record, revision, archive }));
         }
     }
@@ -95,6 +99,7 @@ impl Store {
         else {
             return Box::pin(self.load(id)).await;
         };
+
         let record = Record::decode(id, &open.value)?;
         let archive = Archive::Lacks(Condition::Absent);
         Ok(Some(Stored { record, revision: Some(open.revision), archive }))
@@ -113,8 +118,9 @@ impl Store {
         let Written::Done(revision) = self.creations.call(write, value.len()).await? else {
             return Ok(false);
         };
+
         let (archived, ()) = tokio::join!(self.read(ARCHIVE, id), wake);
-        if archived?.is_none_or(|it| it.value.is_empty()) {
+        if archived?.is_none_or(|entry| entry.value.is_empty()) {
             return Ok(true);
         }
         self.delete(OPEN, id, revision).await.map(|()| false)
@@ -143,6 +149,7 @@ impl Store {
                 self.moves.call(Move { write, ended }, value.len()).await?
             }
         };
+
         let Written::Done(archived) = written else { return Ok(None) };
         if let Some(revision) = stored.revision {
             self.delete(OPEN, id, revision).await?;
@@ -161,8 +168,8 @@ impl Store {
     pub(super) async fn prune(&self, retention: Duration) -> Result<bool, Error> {
         let limit = unix_time().saturating_sub(retention).as_secs();
         let mut lists = self.kv.list_names(ENDS, &Page::new("", ENDS_PAGE)).await?;
-        lists.retain(|it| it.0 < sortable(limit));
-        try_join_all(lists.iter().map(|it| self.prune_list(&it.0, limit))).await?;
+        lists.retain(|(name, _)| *name < sortable(limit));
+        try_join_all(lists.iter().map(|(name, _)| self.prune_list(name, limit))).await?;
         Ok(!lists.is_empty())
     }
 
@@ -187,7 +194,7 @@ impl Store {
     async fn prune_record(&self, id: &str, limit: u64) -> Result<(), Error> {
         let Some(entry) = self.read(ARCHIVE, id).await? else { return Ok(()) };
         // A later transaction with this ID is in a later list.
-        if Record::decode(id, &entry.value).is_ok_and(|it| it.ended >= Some(limit)) {
+        if Record::decode(id, &entry.value).is_ok_and(|record| record.ended >= Some(limit)) {
             return Ok(());
         }
         self.delete(ARCHIVE, id, entry.revision).await
@@ -217,13 +224,13 @@ async fn write_each(engine: Arc<dyn Engine>, writes: Vec<Write>) -> Vec<Result<W
 
 /// Lists the IDs first, so that no crash leaves a record that is never pruned.
 async fn move_each(engine: Arc<dyn Engine>, moves: Vec<Move>) -> Vec<Result<Written, Error>> {
-    let time = moves.iter().map(|it| it.ended).fold(unix_time().as_secs(), u64::max);
+    let time = moves.iter().map(|one| one.ended).fold(unix_time().as_secs(), u64::max);
     let key = format!("{ENDS}{}.{:016x}", sortable(time), rand::random::<u64>());
-    let ids = Vec::from_iter(moves.iter().map(|it| &it.write.key[ARCHIVE.len()..])).join("\n");
+    let ids = Vec::from_iter(moves.iter().map(|one| &one.write.key[ARCHIVE.len()..])).join("\n");
     if let Err(error) = engine.write(&Write::put(key, ids)).await {
         return vec![Err(error); moves.len()];
     }
-    write_each(engine, moves.into_iter().map(|it| it.write).collect()).await
+    write_each(engine, moves.into_iter().map(|one| one.write).collect()).await
 }
 
 fn sortable(seconds: u64) -> String {

@@ -16,16 +16,17 @@ use tokio::time::sleep;
 
 use super::coordinator::Shared;
 use super::metrics;
-use super::post::Post;
-use super::record::{is_damage, unix_time};
+use super::post::BatchSender;
+use super::record::{is_undecodable, unix_time};
 use super::store::OPEN;
 use crate::tasks::step::new_turn;
 
+/// The shortest pause between two passes over the open transactions.
 const PASS_PAUSE: Duration = Duration::from_secs(1);
 const PASS_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How much longer than a pass its pause is.
 const PAUSE_FACTOR: u32 = 50;
-/// It bounds the load, however many transactions are open.
+/// The pause between two pages of a pass. It bounds the load, however many transactions are open.
 const PAGE_PAUSE: Duration = Duration::from_millis(500);
 /// The time after which an unchanged record is examined again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(300);
@@ -33,8 +34,8 @@ const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Sweep<'a> {
     pub(super) shared: &'a Shared,
-    /// Reaches the queue of turns.
-    pub(super) post: &'a Post,
+    /// Sends to the queue of turns.
+    pub(super) post: &'a BatchSender,
     pub(super) retention: Duration,
 }
 
@@ -61,8 +62,12 @@ impl Sweep<'_> {
             let start = clock::now();
             let result = self.pass(&mut known).await;
             report(&mut last_error, result, "cannot examine the open transactions");
-            let unfinished = known.values().filter(|it| !it.is_finished).count();
-            metrics::record_sagas(Some((unfinished, known.values().map(|it| it.failing).sum())));
+
+            let unfinished = known.values().filter(|seen| !seen.is_finished).count();
+            metrics::record_sagas(Some((
+                unfinished,
+                known.values().map(|seen| seen.failing).sum(),
+            )));
             // ZooKeeper lists all keys for each page.
             sleep((PAUSE_FACTOR * clock::since(start)).clamp(PASS_PAUSE, PASS_PAUSE_MAX)).await;
         }
@@ -85,15 +90,19 @@ impl Sweep<'_> {
         let mut page = Page::new("", Page::LIMIT_MAX);
         loop {
             let listed = self.shared.store.kv.list_names(OPEN, &page).await?;
-            let visits = listed.iter().map(|it| self.visit(&it.0, it.1, known.get(&it.0)));
+
+            let visits =
+                listed.iter().map(|(id, revision)| self.visit(id, *revision, known.get(id)));
             for (seen, (id, _)) in join_all(visits).await.into_iter().zip(&listed) {
                 let seen = seen.map_err(|error| result = Err(error)).ok();
                 found.insert(id.clone(), seen.or_else(|| known.remove(id)).unwrap_or_default());
             }
+
             let Some((last, _)) = listed.get(Page::LIMIT_MAX - 1) else { break };
             page = page.after(last);
             sleep(PAGE_PAUSE).await;
         }
+
         *known = found;
         result
     }
@@ -101,17 +110,21 @@ impl Sweep<'_> {
     async fn visit(&self, id: &str, revision: u64, last: Option<&Seen>) -> Result<Seen, Error> {
         // Most transactions end before the next pass, and are never read here.
         let Some(last) = last else { return Ok(Seen::default()) };
+
         let interval = RECHECK_INTERVAL.min(self.retention);
-        if last.examined.is_some_and(|it| it.0 == revision && clock::since(it.1) < interval) {
+        let is_fresh = |(seen, time)| seen == revision && clock::since(time) < interval;
+        if last.examined.is_some_and(is_fresh) {
             return Ok(*last);
         }
+
         let failing = match Box::pin(self.examine(id, revision)).await {
-            Err(error) if is_damage(&error) => {
+            Err(error) if is_undecodable(&error) => {
                 logging::warn!(transaction = id, "the entry is not a transaction; delete it");
                 None
             }
             failing => failing?,
         };
+
         let examined = Some((revision, clock::now()));
         Ok(Seen { examined, is_finished: failing.is_none(), failing: failing.unwrap_or(0) })
     }
@@ -120,6 +133,7 @@ impl Sweep<'_> {
     async fn examine(&self, id: &str, revision: u64) -> Result<Option<usize>, Error> {
         let Shared { store, has_older_peer, .. } = self.shared;
         let Some(mut stored) = store.load(id).await? else { return Ok(None) };
+
         let record = &stored.record;
         if record.is_finished() {
             let end = Duration::from_secs(record.ended.unwrap_or(record.began));
@@ -130,6 +144,7 @@ impl Sweep<'_> {
             }
             return Ok(None);
         }
+
         let is_adopted = record.turn.is_none();
         let turn = stored.record.turn.get_or_insert_with(new_turn).clone();
         if !is_adopted || store.save(id, &stored).await?.is_some() {
@@ -141,7 +156,7 @@ impl Sweep<'_> {
 
 /// Logs an error of work that is repeated, unless it is the same as the last.
 pub(super) fn report(last: &mut Option<String>, result: Result<(), Error>, what: &str) {
-    let message = result.as_ref().err().map(|it| it.message().to_owned());
+    let message = result.as_ref().err().map(|error| error.message().to_owned());
     if let Some(error) = result.err().filter(|_| message != *last) {
         logging::warn!(%error, "{what}; retrying");
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::attempts::{Attempts, Event};
 use super::machines::Call;
-use super::post::Post;
+use super::post::BatchSender;
 use super::record::Record;
 use super::request::Request;
 use crate::tasks::format;
@@ -37,13 +37,14 @@ impl Ticket {
 
     pub(super) async fn send(
         &self,
-        post: &Post,
+        post: &BatchSender,
         queue: &str,
         name: &str,
         Request { context, body, .. }: Request,
     ) -> Result<Event, Error> {
         let fields = if body == "null" { "{}" } else { &body };
         let ticket = serde_json::to_string(self).expect("a ticket has a form in JSON");
+
         let mut message = Message::new(format::call(name, fields)).id(self.message_id());
         message.headers = context.0;
         let message = message.header(TICKET_HEADER, ticket);
@@ -51,7 +52,7 @@ impl Ticket {
     }
 
     /// Looks for the message after its time limit.
-    pub(super) async fn inquire(&self, queue: &Queue) -> Result<Event, Error> {
+    pub(super) async fn check_overdue(&self, queue: &Queue) -> Result<Event, Error> {
         let id = self.message_id();
         persist(|| queue.is_unfinished(&id)).await.map(|is_queued| Event::Overdue { is_queued })
     }

@@ -25,7 +25,7 @@ use super::attempts::{Attempts, Event};
 use super::coordinator::Shared;
 use super::http::Http;
 use super::machines::Call;
-use super::record::{Record, is_damage, unix_time};
+use super::record::{Record, is_undecodable, unix_time};
 use super::request::Request;
 use super::store::Stored;
 use super::task_call::Ticket;
@@ -34,7 +34,7 @@ use crate::tasks::step::Answer;
 /// The interval at which a turn with a long call looks for the changes of others.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause of a call whose service has no room. It costs no attempt.
-const CROWDED_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
+const BUSY_SERVICE_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
 /// The pause of a turn after an error of the engine.
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum events in one write. Each one replays the whole transaction.
@@ -46,16 +46,17 @@ const DONE_BY_HAND: &str = "the step was done by hand, so its service may ignore
 pub(super) async fn take(shared: &Shared, http: &Http, message: &Message) -> Result<(), Failure> {
     let reply = Ticket::of_reply(message);
     let body = String::from_utf8_lossy(&message.body);
-    let id = reply.as_ref().map_or(&*body, |it| &it.0.id);
+    let id = reply.as_ref().map_or(&*body, |(ticket, _)| &ticket.id);
     if super::check_id(id).is_err() {
         return Err(Failure::reject("the message names no transaction"));
     }
+
     let turn = Turn { shared, http, id, message: message.id.as_deref(), token: rand::random() };
     match turn.run(reply.as_ref()).await {
         Ok(None) => Ok(()),
         Ok(Some(pause)) => Err(Failure::postpone(pause, "the transaction waits")),
         // The sweep reports it.
-        Err(error) if is_damage(&error) => Ok(()),
+        Err(error) if is_undecodable(&error) => Ok(()),
         Err(error) => Err(Failure::postpone(ERROR_PAUSE, error)),
     }
 }
@@ -66,7 +67,7 @@ struct Turn<'a> {
     http: &'a Http,
     id: &'a str,
     message: Option<&'a str>,
-    /// Tells it from other holders of the same message.
+    /// A random number that tells this turn from other holders of the same message.
     token: u32,
 }
 
@@ -74,37 +75,41 @@ struct Turn<'a> {
 #[derive(Default)]
 struct Calls<'a> {
     running: Vec<(Attempts, BoxFuture<'a, Option<Event>>)>,
-    crowded: Crowded,
+    busy_until: BusyUntil,
 }
 
-/// Until when a call waits for room at its service.
-type Crowded = BTreeMap<Call, Duration>;
+/// Until when each call waits, because its service has too many unanswered calls.
+type BusyUntil = BTreeMap<Call, Duration>;
 
 impl<'a> Turn<'a> {
     /// Returns the time until this message is needed again.
     async fn run(self, reply: Option<&(Ticket, Answer)>) -> Result<Option<Duration>, Error> {
         let mut found = self.shared.store.load_named(self.id).await?;
         if let Some((ticket, answer)) = reply {
-            found = self.change(found, |record| self.accept(record, ticket, answer)).await?;
+            found = self.change(found, |record| self.apply_reply(record, ticket, answer)).await?;
         }
+
         let mut calls = Calls::default();
         let mut events = Vec::new();
         loop {
-            let crowded = &calls.crowded;
-            found = self.change(found, |record| self.progress(record, &events, crowded)).await?;
-            let Some(stored) = found.as_mut().filter(|it| self.owns(&it.record)) else {
+            let busy_until = &calls.busy_until;
+            found = self.change(found, |record| self.progress(record, &events, busy_until)).await?;
+            let Some(stored) = found.as_mut().filter(|stored| self.owns(&stored.record)) else {
                 return Ok(None);
             };
+
             let due = stored.record.due();
-            calls.running.retain(|it| due.contains(&it.0.call));
+            calls.running.retain(|(attempts, _)| due.contains(&attempts.call));
             self.withdraw_tasks(&mut stored.record, &due).await;
             if due.is_empty() && stored.record.is_finished() {
                 return self.finish(stored).await;
             }
+
             let pause = self.start_calls(&stored.record, &due, &mut calls);
             if calls.running.is_empty() {
                 return Ok(Some(pause));
             }
+
             let ended = timeout(pause.min(RELOAD_INTERVAL), calls.next_events()).await;
             // An outage of the engine must not abort a call, or keep it from its answer.
             if ended.is_err()
@@ -120,19 +125,24 @@ impl<'a> Turn<'a> {
         record.turn.as_deref() == self.message
     }
 
-    /// Applies a task's reply, whose message takes the turn unless that would repeat an HTTP call.
-    fn accept(self, record: &mut Record, ticket: &Ticket, answer: &Answer) -> bool {
-        let mut calling = record.due();
-        calling.retain(|it| {
-            !record.address(*it).is_some_and(is_task)
-                && record.attempts_at(*it).until() <= unix_time()
+    /// Applies the reply of a task. Returns whether the record has changed.
+    fn apply_reply(self, record: &mut Record, ticket: &Ticket, answer: &Answer) -> bool {
+        let mut http_calls = record.due();
+        http_calls.retain(|call| {
+            let is_http = !record.address(*call).is_some_and(is_task);
+            is_http && record.attempts_at(*call).until() <= unix_time()
         });
-        let mut seen = record.attempts_at(ticket.call);
-        seen.serial = ticket.serial;
-        if record.run != ticket.run || !record.apply(seen, Event::Answered(answer.clone())) {
+
+        let mut attempts = record.attempts_at(ticket.call);
+        attempts.serial = ticket.serial;
+        let is_current = record.run == ticket.run;
+        if !is_current || !record.apply(attempts, Event::Answered(answer.clone())) {
             return false;
         }
-        if !record.due().iter().any(|it| calling.contains(it)) {
+
+        // A new holder would repeat an HTTP call that the present one still awaits.
+        let awaits_http = record.due().iter().any(|call| http_calls.contains(call));
+        if !awaits_http {
             record.turn = self.message.map(str::to_owned);
         }
         true
@@ -143,20 +153,23 @@ impl<'a> Turn<'a> {
         self,
         record: &mut Record,
         events: &[(Attempts, Event)],
-        crowded: &Crowded,
+        busy_until: &BusyUntil,
     ) -> bool {
         if !self.owns(record) {
             return false;
         }
+
         let mut is_changed = false;
         for (seen, event) in events {
             is_changed |= record.apply(*seen, event.clone());
         }
+
         if record.has_expired() {
             record.expire();
             return true;
         }
-        record.track_pivot(self.token, |record, call| start_of(record, call, crowded)) || is_changed
+        record.track_pivot(self.token, |record, call| start_of(record, call, busy_until))
+            || is_changed
     }
 
     /// Stores a change, and repeats it on the newer record after a conflict.
@@ -171,6 +184,7 @@ impl<'a> Turn<'a> {
             if !change(&mut stored.record) {
                 break;
             }
+
             if let Some(revision) = persist_while_full(|| store.save(self.id, stored)).await? {
                 stored.saved_as(revision);
                 self.log_trouble(&stored.record, &trouble);
@@ -185,12 +199,13 @@ impl<'a> Turn<'a> {
     fn start_calls(self, record: &Record, due: &[Call], calls: &mut Calls<'a>) -> Duration {
         let now = unix_time();
         let mut next = record.expiry().unwrap_or(Duration::MAX);
+
         for call in due {
             let attempts = record.attempts_at(*call);
-            let start = start_of(record, *call, &calls.crowded);
+            let start = start_of(record, *call, &calls.busy_until);
             if start > now || !record.may_start(self.token, *call) {
                 next = next.min(start);
-            } else if !calls.running.iter().any(|it| it.0.call == *call) {
+            } else if !calls.running.iter().any(|(running, _)| running.call == *call) {
                 calls.running.push((attempts, self.attempt(record, attempts)));
             }
         }
@@ -199,6 +214,7 @@ impl<'a> Turn<'a> {
 
     fn attempt(self, record: &Record, attempts: Attempts) -> BoxFuture<'a, Option<Event>> {
         let failed = |error| Some(Event::Answered(Answer::Failed(error)));
+
         let request = Request::new(self.id, record, attempts.call);
         match address_of(record, attempts.call) {
             _ if record.done_by_hand.contains(&attempts.call.1) => {
@@ -208,9 +224,10 @@ impl<'a> Turn<'a> {
             Ok(Address::Task { queue, name }) => {
                 let ticket = Ticket::new(self.id, record, attempts);
                 Box::pin(async move {
-                    let event = match attempts.is_sent {
-                        true => ticket.inquire(&Queue::new(&self.shared.client, &queue)).await,
-                        false => ticket.send(&self.shared.post, &queue, &name, request).await,
+                    let event = if attempts.is_sent {
+                        ticket.check_overdue(&Queue::new(&self.shared.client, &queue)).await
+                    } else {
+                        ticket.send(&self.shared.post, &queue, &name, request).await
                     };
                     event.map_or_else(|error| failed(error.to_string()), Some)
                 })
@@ -231,6 +248,7 @@ impl<'a> Turn<'a> {
     async fn finish(self, stored: &Stored) -> Result<Option<Duration>, Error> {
         let Shared { store, waiters, has_older_peer, .. } = self.shared;
         waiters.notify(self.id, &stored.record);
+
         if stored.record.stays || has_older_peer.load(Ordering::Relaxed) {
             return Ok(None);
         }
@@ -239,15 +257,19 @@ impl<'a> Turn<'a> {
 
     fn log_trouble(self, record: &Record, before: &[FailingCall]) {
         let transaction = self.id;
-        let service = |it: &FailingCall| address_of(record, it.call()).ok().map(|it| it.service());
-        for call in record.trouble.iter().filter(|it| !before.contains(it)) {
+        let service = |failing: &FailingCall| {
+            address_of(record, failing.call()).ok().map(|address| address.service())
+        };
+
+        for call in record.trouble.iter().filter(|call| !before.contains(call)) {
             let service = service(call);
             let error = &call.error;
             logging::warn!(transaction, service, error, "service call keeps failing; retrying");
         }
-        let has_succeeded = |it: &&FailingCall| {
-            record.answers.contains(&(it.operation, it.branch, false))
-                || record.settled.contains(&it.branch)
+
+        let has_succeeded = |call: &&FailingCall| {
+            record.answers.contains(&(call.operation, call.branch, false))
+                || record.settled.contains(&call.branch)
         };
         for service in before.iter().filter(has_succeeded).map(service) {
             logging::info!(transaction, service, "service call succeeded after retries");
@@ -265,8 +287,8 @@ impl Calls<'_> {
                 match (events.len() < EVENTS_MAX).then(|| call.poll_unpin(context)) {
                     Some(Poll::Ready(Some(event))) => events.push((*seen, event)),
                     Some(Poll::Ready(None)) => {
-                        let until = unix_time() + rand::random_range(CROWDED_PAUSE);
-                        self.crowded.insert(seen.call, until);
+                        let until = unix_time() + rand::random_range(BUSY_SERVICE_PAUSE);
+                        self.busy_until.insert(seen.call, until);
                     }
                     _ => return true,
                 }
@@ -278,8 +300,9 @@ impl Calls<'_> {
     }
 }
 
-fn start_of(record: &Record, call: Call, crowded: &Crowded) -> Duration {
-    record.attempts_at(call).until().max(crowded.get(&call).copied().unwrap_or_default())
+/// Returns the earliest Unix time at which a call may start.
+fn start_of(record: &Record, call: Call, busy_until: &BusyUntil) -> Duration {
+    record.attempts_at(call).until().max(busy_until.get(&call).copied().unwrap_or_default())
 }
 
 fn address_of(record: &Record, call: Call) -> Result<Address, String> {

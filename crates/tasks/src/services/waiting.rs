@@ -18,7 +18,8 @@ use super::{Coordinator, Plan, Status, check_id};
 
 /// The pauses between two reads.
 const POLL: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
-/// The same in a process that has ended the last awaited transaction itself, and was told.
+/// The pauses in a process whose own coordinator has reported the last outcome. Reads are only a
+/// fallback there.
 const SLOW_POLL: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_millis(500));
 
 impl Coordinator {
@@ -50,7 +51,8 @@ impl Coordinator {
         self.follow(&self.0.waiters.add(id), limit, None).await
     }
 
-    async fn own_status(&self, id: &str) -> Result<Option<Status>, Error> {
+    /// Like [`Self::status`], but fails if the saga is not the one that this client has sent.
+    async fn status_if_own(&self, id: &str) -> Result<Option<Status>, Error> {
         let Some(stored) = self.0.store.load(id).await? else { return Ok(None) };
         self.0.sent.check(id, &stored.record)?;
         Ok(Some(Status::new(id, &stored.record)))
@@ -62,31 +64,36 @@ impl Coordinator {
         limit: Duration,
         mut run: Option<String>,
     ) -> Result<Option<Status>, Error> {
-        let was_told = &self.0.waiters.was_told;
+        let was_notified = &self.0.waiters.was_notified;
         let start = clock::now();
-        let mut poll = if was_told.load(Ordering::Relaxed) { SLOW_POLL } else { POLL };
+        let mut poll = if was_notified.load(Ordering::Relaxed) { SLOW_POLL } else { POLL };
         let mut pause = if run.is_none() { Duration::ZERO } else { poll.next_pause().min(limit) };
+
         loop {
-            let told = async {
+            let notified = async {
                 let status = waiter.outcome.wait().await;
                 // The notice can be the late one of an earlier saga with this ID.
                 if Some(&status.transaction.run) == run.as_ref() { status } else { pending().await }
             };
-            if let Ok(status) = timeout(pause, told).await {
-                was_told.store(true, Ordering::Relaxed);
+
+            if let Ok(status) = timeout(pause, notified).await {
+                was_notified.store(true, Ordering::Relaxed);
                 return Ok(Some(status.clone()));
             }
-            let found = self.own_status(waiter.id).await;
+
+            let found = self.status_if_own(waiter.id).await;
             let is_final = match &found {
                 Ok(status) => status.as_ref().is_some_and(Status::is_finished),
                 Err(error) => !error.is_transient(),
             };
+
             pause = poll.next_pause().min(limit.saturating_sub(clock::since(start)));
             if is_final || pause.is_zero() {
-                was_told.store(waiter.outcome.initialized(), Ordering::Relaxed);
+                was_notified.store(waiter.outcome.initialized(), Ordering::Relaxed);
                 return found;
             }
-            run = found.ok().flatten().map(|it| it.transaction.run);
+
+            run = found.ok().flatten().map(|status| status.transaction.run);
         }
     }
 }
@@ -95,7 +102,7 @@ impl Coordinator {
 #[derive(Default)]
 pub(super) struct Waiters {
     by_id: Mutex<HashMap<String, Vec<Arc<SetOnce<Status>>>>>,
-    was_told: AtomicBool,
+    was_notified: AtomicBool,
 }
 
 struct Waiter<'a> {
@@ -123,8 +130,9 @@ impl Waiters {
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         let mut by_id = self.waiters.by_id.lock();
+
         let Some(waiting) = by_id.get_mut(self.id) else { return };
-        waiting.retain(|it| !Arc::ptr_eq(it, &self.outcome));
+        waiting.retain(|outcome| !Arc::ptr_eq(outcome, &self.outcome));
         if waiting.is_empty() {
             by_id.remove(self.id);
         }

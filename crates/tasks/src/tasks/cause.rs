@@ -31,9 +31,9 @@ impl Cause {
 
     /// Returns the cause of the last failure of a message that has had one.
     pub fn of(peeked: &Peeked) -> Self {
-        let task = peeked.attempt.as_ref().and_then(|it| it.task.clone());
+        let task = peeked.attempt.as_ref().and_then(|attempt| attempt.task.clone());
         let task = task.or_else(|| Some(describe(&peeked.message.body)?.0));
-        let error = peeked.attempt.as_ref().and_then(|it| it.error.as_deref());
+        let error = peeked.attempt.as_ref().and_then(|attempt| attempt.error.as_deref());
         Self::new(task, peeked.reason.as_deref().or(error).unwrap_or(NO_RECORD))
     }
 
@@ -49,6 +49,7 @@ impl Cause {
             let key = (cause.task.clone(), cause.kind.clone());
             groups.entry(key).or_insert((cause, Vec::new())).1.push(item);
         }
+
         let mut groups: Vec<_> = groups.into_values().collect();
         groups.sort_by_key(|(_, items)| std::cmp::Reverse(items.len()));
         groups
@@ -63,28 +64,36 @@ impl fmt::Display for Cause {
     }
 }
 
+/// Returns the name of the error's type, or else the headline with its variable parts masked.
 fn kind(headline: &str) -> String {
     let start = headline.split(": ").next().unwrap_or_default();
     let name = start.rsplit('.').next().unwrap_or_default();
     // `Error` and `Exception` alone say nothing, so a type has a capital after a small letter.
-    let has_hump = name
+    let is_camel_case = name
         .as_bytes()
         .windows(2)
         .skip(1)
-        .any(|it| it[0].is_ascii_uppercase() && it[1].is_ascii_lowercase());
-    if has_hump && start.chars().all(|it| it.is_ascii_alphabetic() || "._".contains(it)) {
+        .any(|pair| pair[0].is_ascii_uppercase() && pair[1].is_ascii_lowercase());
+    if is_camel_case
+        && start
+            .chars()
+            .all(|character| character.is_ascii_alphabetic() || "._".contains(character))
+    {
         return start.to_owned();
     }
+
     let mut masked = Vec::new();
     let mut is_quoted = false;
     for word in headline.split_whitespace() {
-        let is_quote = |it: char| "'\"`".contains(it);
+        let is_quote = |character: char| "'\"`".contains(character);
         is_quoted |= word.starts_with(is_quote);
-        let varies =
-            is_quoted || word.contains(|it: char| it.is_ascii_digit() || "/@".contains(it));
+        let varies = is_quoted
+            || word
+                .contains(|character: char| character.is_ascii_digit() || "/@".contains(character));
         masked.push(if varies { "#" } else { word });
         is_quoted &= !word.trim_start_matches(is_quote).contains(is_quote);
     }
+
     masked.dedup();
     masked.join(" ")
 }

@@ -49,10 +49,12 @@ pub(crate) fn fields<T: Task>(task: &T) -> Result<String, Error> {
     let invalid = |fault| Error::new(ErrorKind::Input, format!("the task `{}` {fault}", T::NAME));
     let json = serde_json::to_string(task)
         .map_err(|error| invalid("has no form in JSON").with_source(error))?;
+
     if json.contains("null") {
         task.serialize(RequireFinite)
             .map_err(|error| invalid("has no form in JSON").with_source(error))?;
     }
+
     let fields = if json == "null" && size_of::<T>() == 0 { "{}".to_owned() } else { json };
     if !fields.starts_with('{') {
         return Err(invalid("has no named fields").with_hint("put the value in a struct's field"));
@@ -84,6 +86,7 @@ impl<'de> Deserializer<'de> for Call<'de> {
         if self.args.is_empty() {
             return self.kwargs.deserialize_map(visitor);
         }
+
         let named = BTreeMap::<String, &RawValue>::deserialize(self.kwargs)?;
         let unnamed = self.args.into_iter().enumerate();
         visitor.visit_map(Arguments {

@@ -47,6 +47,7 @@ impl<S: Clone + Send + Sync + 'static> Handlers<S> {
                 ready(Err(Failure::retry(reason))).boxed()
             }
         });
+
         let mut rules = Policy::default();
         rules.attempts = T::ATTEMPTS;
         rules.time_limit = T::TIME_LIMIT;
@@ -79,6 +80,7 @@ impl<S: Clone + Send + Sync + 'static> Handlers<S> {
         let queue = self.tasks.name.clone();
         let running = async move {
             let mut registry = registry?;
+
             let consuming = worker.consume(registry.start(consumer).await?);
             let consuming = idle_max.into_iter().fold(consuming, Consuming::until_idle);
             Registry::run([(queue, registry)].into(), consuming, |handler, attempt| {

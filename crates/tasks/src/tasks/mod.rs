@@ -107,7 +107,9 @@ impl Sending {
 
     /// Sets the key. Tasks with the same key run one at a time, in order.
     pub fn key(self, key: impl Into<String>) -> Self {
-        let add = |it: Message| if it.is_replacing() { Err(two_keys()) } else { Ok(it.key(key)) };
+        let add = |message: Message| {
+            if message.is_replacing() { Err(two_keys()) } else { Ok(message.key(key)) }
+        };
         Self { message: self.message.and_then(add), ..self }
     }
 
@@ -126,7 +128,7 @@ impl IntoFuture for Sending {
     }
 }
 
-/// A key that other tasks share would let this one delete them.
+/// Returns the error for a task with a key and a subject. It would delete other tasks of that key.
 fn two_keys() -> Error {
     Error::new(
         althing_engine_api::ErrorKind::Input,

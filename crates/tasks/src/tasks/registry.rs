@@ -68,9 +68,11 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
         let attempts =
             self.tasks.values_mut().map(|task| *task.rules.attempts.get_or_insert(default));
         let attempts: BTreeSet<u32> = attempts.collect();
+
         let Some(&most) = attempts.last() else {
             return Err(Error::new(ErrorKind::Input, "a worker needs at least one handler"));
         };
+
         // A crash would cost a task that is claimed ahead its only attempt.
         let builder = if attempts.contains(&1) { builder.prefetch(1) } else { builder };
         let consumer = builder.attempts(most).start().await?;
@@ -90,7 +92,9 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
-        let admit = move |it: &mut Delivery| by_queue[it.source().queue()].admit(it);
+        let admit =
+            move |delivery: &mut Delivery| by_queue[delivery.source().queue()].admit(delivery);
+
         let client = consuming.client().clone();
         let handler = Arc::new(handler);
         let run = move |task, attempt| {
@@ -103,11 +107,13 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
     fn admit(&self, delivery: &mut Delivery) -> Result<T, Failure> {
         let call: Call<'_> = serde_json::from_slice(delivery.body())
             .map_err(|_| Failure::reject("the message is no task"))?;
+
         let Some((name, task)) = self.tasks.get_key_value(&*call.task) else {
             let name: Arc<str> = call.task[..call.task.floor_char_boundary(255)].into();
             delivery.label_with_task(name.clone());
             return Err(self.postpone_unknown(&name));
         };
+
         delivery.label_with_task(name.clone());
         delivery.set_own_rules(task.rules);
         // The engine counts crashes only against the most attempts that any task has.
@@ -122,10 +128,12 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
         let near = nearest(name, self.tasks.keys().map(|known| &**known));
         let hint = near.map(|near| format!(" (it has `{near}`)")).unwrap_or_default();
         let reason = format!("{UNKNOWN_TASK} `{}`{hint}", name.escape_debug());
+
         let mut unknown = self.unknown.lock();
         if unknown.logged.len() < WARNINGS_MAX && unknown.logged.insert(name.to_owned()) {
             logging::warn!("{reason}; such tasks wait for another worker");
         }
+
         let now = clock::now();
         let spaced = (unknown.last_return + UNKNOWN_SPACING).saturating_sub(now);
         let delay = spaced.clamp(UNKNOWN_DELAY.0, UNKNOWN_DELAY.1);

@@ -37,6 +37,7 @@ pub(super) fn run<F: Future<Output = Result<(), Failure>>, H: FnOnce(Attempt) ->
     if ticket.is_some() {
         attempt.make_step();
     }
+
     let step = ticket.map(|ticket| (Queue::new(client, TURNS_QUEUE), ticket, attempt.clone()));
     async move {
         let result = handler(attempt).await;
@@ -56,7 +57,7 @@ async fn reply(
     let answer = match result {
         Ok(()) => {
             let result = attempt.take_step_result();
-            Answer::Done(result.filter(|it| it.get().len() <= RESULT_BYTES_MAX))
+            Answer::Done(result.filter(|json| json.get().len() <= RESULT_BYTES_MAX))
         }
         // The worker gives an interrupted task back to its queue.
         Err(failure) if attempt.interrupt().ending().is_some() => return Err(failure),
@@ -66,6 +67,7 @@ async fn reply(
             Next::Postpone(_) | Next::Release => return Err(failure),
         },
     };
+
     let body = serde_json::to_vec(&answer)?;
     let message = Message::new(body).id(new_turn()).header(TICKET_HEADER, ticket);
     persist_while_full(|| turns.send(message.clone())).await?;
