@@ -30,12 +30,14 @@ impl Addresses {
             Self::One(address) => return vec![address.clone()],
             Self::All { local, towards_engine } => (local, *towards_engine),
         };
+
         let first = first.filter(|own| !own.is_loopback() && route::covers(local.ip(), *own));
         let others = route::own_addresses(local.ip()).into_iter().filter(|own| Some(*own) != first);
         let mut all = Vec::from_iter(first.into_iter().chain(others).take(ADDRESSES_MAX));
         if all.is_empty() {
             all.push(Ipv4Addr::LOCALHOST.into());
         }
+
         all.into_iter().map(|own| SocketAddr::new(own, local.port()).to_string()).collect()
     }
 }
@@ -44,12 +46,14 @@ pub(super) async fn bind(share: &Share) -> Result<(TcpListener, Addresses), Erro
     let first_server = share.client.url().and_then(|url| Some(&*url.hosts().first()?.name));
     let towards_engine = route_to(first_server).await;
     let advertised = share.advertise.as_deref().map(split).transpose()?;
+
     let (listener, local) = match (share.listen, advertised) {
         (Some(address), _) => listen(address),
         (None, Some((_, port))) => listen_everywhere(port.unwrap_or(0)),
         (None, None) if towards_engine.is_some() => listen_everywhere(0),
         (None, None) => listen((Ipv4Addr::LOCALHOST, 0).into()),
     }?;
+
     let addresses = match advertised {
         Some((host, port)) => {
             Addresses::One(format!("{host}:{}", port.unwrap_or_else(|| local.port())))
@@ -87,6 +91,7 @@ fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Error> {
         let local = socket.local_addr()?;
         io::Result::Ok((socket.listen(BACKLOG)?, local))
     };
+
     open().map_err(|error| {
         Error::new(ErrorKind::Input, format!("cannot listen on {address}"))
             .with_source(error)
@@ -108,11 +113,13 @@ fn split(text: &str) -> Result<(&str, Option<u16>), Error> {
         Some((host, port)) => (host, Some(port.parse().unwrap_or(0))),
         None => (text, None),
     };
-    let is_name = host.bytes().all(|it| it.is_ascii_alphanumeric() || b".-_".contains(&it));
+
+    let is_name = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
     let is_host = match format!("{host}:1").parse::<SocketAddr>() {
         Ok(address) => !address.ip().is_unspecified(),
         Err(_) => is_name && !host.is_empty(),
     };
+
     if is_host && port != Some(0) {
         return Ok((host, port));
     }

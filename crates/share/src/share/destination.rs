@@ -16,8 +16,8 @@ use althing_engine_api::{Error, ErrorKind};
 use althing_swarm::{Digest, Kind};
 
 use super::content::Content;
-use super::disk::{find, is_planted};
-use super::files::{HIDDEN_PREFIX, Root, Work, digest, failed, inner_path};
+use super::disk::{find, is_of_other_user};
+use super::files::{BlockingWork, HIDDEN_PREFIX, Root, digest, failed, inner_path};
 use super::receipt::Receipt;
 use super::staging::Staging;
 use super::tracker::Record;
@@ -64,17 +64,19 @@ impl Destination {
                 refusal(format!("the name {name:?} is reserved")).with_hint("pass --as NAME")
             );
         }
+
         let path = folder.join(name);
-        let target = match path.is_symlink() && !is_planted(&path) {
-            true => path.canonicalize().map_err(|error| failed("follow the link", &path, error))?,
-            false => path.clone(),
+        let target = if path.is_symlink() && !is_of_other_user(&path) {
+            path.canonicalize().map_err(|error| failed("follow the link", &path, error))?
+        } else {
+            path.clone()
         };
         let first_time = Receipt::read(&target).map(|receipt| receipt.time);
         Ok(Self { path, target: Root(target), share, content, record, former_versions, first_time })
     }
 
     /// Returns whether this version is in place already. Fails if it may not take the place.
-    pub(super) fn has_content(&self, work: &Work) -> Result<bool, Error> {
+    pub(super) fn has_content(&self, work: &BlockingWork) -> Result<bool, Error> {
         self.repeat_if_moved(|| match self.inspect(work)? {
             Occupant::ThisVersion => self.adopt().map(|()| true),
             Occupant::Nothing | Occupant::Replaceable => Ok(false),
@@ -86,7 +88,7 @@ impl Destination {
     pub(super) fn publish(
         &self,
         staging: &Staging,
-        work: &Work,
+        work: &BlockingWork,
         mut before_move: impl FnMut(),
     ) -> Result<(), Error> {
         self.repeat_if_moved(|| {
@@ -94,13 +96,16 @@ impl Destination {
             if occupant == Occupant::ThisVersion {
                 return self.adopt();
             }
+
             let former = self.receipt().filter(|_| occupant == Occupant::Replaceable);
             permissions::inherit(&staging.root(), &self.target, &self.content, former.as_ref())?;
             staging.sync(&self.content)?;
+
             // After a crash, either version can be in place.
             let mut both = self.new_receipt();
             both.modes.extend(former.into_iter().flat_map(|receipt| receipt.modes));
             self.write(&both)?;
+
             before_move();
             staging.publish(occupant == Occupant::Replaceable)?;
             // No error may follow, because another attempt would swap the copies back.
@@ -125,23 +130,27 @@ impl Destination {
         step()
     }
 
-    fn inspect(&self, work: &Work) -> Result<Occupant, Error> {
+    fn inspect(&self, work: &BlockingWork) -> Result<Occupant, Error> {
         let target = &self.target.0;
         let Ok(found) = target.symlink_metadata() else { return Ok(Occupant::Nothing) };
         if found.is_dir() && target.read_dir().is_ok_and(|mut children| children.next().is_none()) {
             return self.require_no_mount().map(|()| Occupant::Nothing);
         }
-        let difference = match found.is_symlink() {
-            true => Some(target.clone()),
-            false => scan::difference(&self.target, &self.content.manifest, work)?,
+
+        let difference = if found.is_symlink() {
+            Some(target.clone())
+        } else {
+            scan::difference(&self.target, &self.content.manifest, work)?
         };
         let Some(difference) = difference else { return Ok(Occupant::ThisVersion) };
+
         if !self.share.replaces {
             let place =
                 if *target == difference { String::new() } else { format!(" at {difference:?}") };
             return Err(refusal(format!("{target:?} exists, and differs from the share{place}"))
                 .with_hint("choose another folder, or pass --replace"));
         }
+
         let receipt = self.receipt();
         let time = receipt.as_ref().map(|receipt| receipt.time);
         if time != self.first_time && time > Some(self.record.time) {
@@ -150,18 +159,22 @@ impl Destination {
                 Error::new(ErrorKind::Aborted, message).with_hint("fetch again to check it")
             );
         }
+
         self.require_no_mount()?;
         self.require_data()?;
-        // Who names a link has not named what is behind it.
+        // A user who names a link has not named what the link leads to.
         if self.share.local_name.is_none() || *target != self.path {
             self.require_fetched(receipt, work)?;
         }
         Ok(Occupant::Replaceable)
     }
 
-    fn require_fetched(&self, receipt: Option<Receipt>, work: &Work) -> Result<(), Error> {
+    /// Fails unless a fetch of this share has made what is at the target, or it is a former
+    /// version.
+    fn require_fetched(&self, receipt: Option<Receipt>, work: &BlockingWork) -> Result<(), Error> {
         let target = &self.target.0;
         let mut versions = self.former_versions.clone();
+
         let foreign = match receipt {
             Some(Receipt { found: None, modes, .. }) => self.find(|path, _| {
                 !path.strip_prefix(target).is_ok_and(|inner| modes.contains_key(inner))
@@ -171,9 +184,11 @@ impl Destination {
                 Some(target.clone())
             }
         };
+
         let Some(foreign) = foreign.filter(|_| !self.is_one_of(&versions, work)) else {
             return Ok(());
         };
+
         let share = &self.share.name;
         let name = target.file_name().unwrap_or_default();
         let folder = target.parent().unwrap_or(target);
@@ -185,7 +200,7 @@ impl Destination {
     }
 
     /// Recognizes a copy without a receipt by its digest.
-    fn is_one_of(&self, versions: &[Digest], work: &Work) -> bool {
+    fn is_one_of(&self, versions: &[Digest], work: &BlockingWork) -> bool {
         let is_listed = |content: &Content| versions.contains(&digest(&content.encoded));
         !versions.is_empty()
             && scan::content(&self.target, self.content.name(), &Selection::default(), work)
@@ -197,6 +212,7 @@ impl Destination {
         if self.content.manifest.layout.size() > 0 || self.share.allows_empty {
             return Ok(());
         }
+
         let has_files = self.content.entries().any(|(entry, _)| entry.kind != Kind::Folder);
         let lost = self.find(|_, found| found.is_file() && (found.len() > 0 || !has_files))?;
         lost.map_or(Ok(()), |_| {
@@ -230,6 +246,7 @@ impl Destination {
             logging::warn!("{:?} is more open than its source; --replace closes it", self.path);
             return Ok(());
         }
+
         let mut receipt = self.new_receipt();
         receipt.found = (!is_written).then_some(self.record.digest);
         // A bit that the source has opened is not applied, and must not count as closed here.

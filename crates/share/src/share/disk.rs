@@ -49,6 +49,7 @@ impl Heartbeat {
     /// The folder cannot be written.
     pub fn start(folder: &Path) -> io::Result<Self> {
         let path = folder.join(HEARTBEAT_FILE);
+
         // It does not stay open, because a network disk cannot remove an open file.
         let beat = move |creates| {
             let file = File::options().write(true).create(creates).truncate(false).open(&path)?;
@@ -56,6 +57,7 @@ impl Heartbeat {
             file.metadata()
         };
         let first = beat(true)?;
+
         let (stop, stopped) = mpsc::channel();
         std::thread::Builder::new().name("althing-heartbeat".to_owned()).spawn(move || {
             while stopped.recv_timeout(HEARTBEAT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
@@ -75,6 +77,7 @@ impl Heartbeat {
             let last = File::open(folder.join(HEARTBEAT_FILE)).ok()?.metadata().ok()?;
             Some(self.first.mtime().saturating_sub(last.mtime()) >= silence.as_secs() as i64)
         };
+
         let children = parent.read_dir().into_iter().flatten().flatten();
         children
             .filter(|child| child.file_name().as_encoded_bytes().starts_with(stem.as_bytes()))
@@ -133,7 +136,7 @@ pub(super) fn find(
 }
 
 /// Returns whether another user has put `path` into a folder that is open to all, such as `/tmp`.
-pub(super) fn is_planted(path: &Path) -> bool {
+pub(super) fn is_of_other_user(path: &Path) -> bool {
     let Ok(found) = path.symlink_metadata() else { return false };
     let Ok(parent) = path.with_file_name(".").metadata() else { return false };
     let trusted = [rustix::process::geteuid().as_raw(), parent.uid()];

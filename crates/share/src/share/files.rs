@@ -65,7 +65,11 @@ impl Root {
     }
 
     /// Returns the digest of each piece.
-    pub(super) fn digests(&self, layout: &Layout, work: &Work) -> Result<Vec<Digest>, Error> {
+    pub(super) fn digests(
+        &self,
+        layout: &Layout,
+        work: &BlockingWork,
+    ) -> Result<Vec<Digest>, Error> {
         work.report.begin(Phase::Checking, 0, layout.size());
         (0..layout.piece_count()).map(|piece| self.digest(layout, piece, work)).collect()
     }
@@ -73,7 +77,7 @@ impl Root {
     pub(super) fn first_wrong_piece(
         &self,
         manifest: &Manifest,
-        work: &Work,
+        work: &BlockingWork,
     ) -> Result<Option<u32>, Error> {
         work.report.begin(Phase::Checking, 0, manifest.layout.size());
         for (piece, wanted) in (0..).zip(&manifest.digests) {
@@ -84,7 +88,7 @@ impl Root {
         Ok(None)
     }
 
-    fn digest(&self, layout: &Layout, piece: u32, work: &Work) -> Result<Digest, Error> {
+    fn digest(&self, layout: &Layout, piece: u32, work: &BlockingWork) -> Result<Digest, Error> {
         work.check()?;
         let data = self.read(layout, piece)?;
         work.report.progress.lock().bytes += data.len() as u64;
@@ -117,13 +121,13 @@ pub(super) fn hidden_name(target: &Path) -> String {
 }
 
 /// Long work on a blocking thread.
-pub(super) struct Work {
+pub(super) struct BlockingWork {
     pub(super) report: Arc<Report>,
     is_cancelled: Arc<AtomicBool>,
 }
 
-impl Work {
-    /// Runs `action`, which ends at its next [`Work::check`] if this call is cancelled.
+impl BlockingWork {
+    /// Runs `action`, which ends at its next [`BlockingWork::check`] if this call is cancelled.
     pub(super) async fn run<T: Send + 'static>(
         report: &Arc<Report>,
         action: impl FnOnce(&Self) -> T + Send + 'static,
@@ -140,9 +144,10 @@ impl Work {
     }
 
     pub(super) fn check(&self) -> Result<(), Error> {
-        match self.is_cancelled.load(Ordering::Relaxed) {
-            true => Err(Error::new(ErrorKind::Aborted, "the peer has stopped")),
-            false => Ok(()),
+        if self.is_cancelled.load(Ordering::Relaxed) {
+            Err(Error::new(ErrorKind::Aborted, "the peer has stopped"))
+        } else {
+            Ok(())
         }
     }
 }

@@ -23,10 +23,11 @@ pub(super) async fn ask_during(
     transfer: impl Future<Output = Result<(), Error>>,
 ) -> Result<bool, Error> {
     let share = &swarm.share;
-    // Who names a version does not expect the current one.
+    // A user who names a version does not expect the current one.
     if share.digest.is_some() || share.unversioned_name() != share.name {
         return transfer.await.map(|()| false);
     }
+
     let mut transfer = pin!(transfer);
     let mut asking = pin!(ask(swarm));
     let answer = tokio::select! {
@@ -36,6 +37,7 @@ pub(super) async fn ask_during(
             timeout(GRACE, asking).await.unwrap_or_default()
         }
     };
+
     let is_outdated = answer == Some(Frame::Changed(true));
     if is_outdated {
         logging::warn!(

@@ -25,7 +25,7 @@ use super::frame::Frame;
 const SERVER_NAME: &str = "peer.invalid";
 /// The bytes that must leave within the limit of silence.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The lead that an address of a peer has over its next one.
+/// How much earlier each address of a peer is dialled than its next one.
 const ADDRESS_LEAD: Duration = Duration::from_millis(200);
 
 /// The certificate of this peer.
@@ -45,10 +45,11 @@ impl Identity {
         let made = rcgen::generate_simple_self_signed([SERVER_NAME.to_owned()]);
         let rcgen::CertifiedKey { cert, signing_key } = made.expect("the system has randomness");
         let key = PrivatePkcs8KeyDer::from(signing_key.serialize_der());
+
         let builder = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13]);
-        let config = builder.and_then(|it| {
-            it.with_no_client_auth().with_single_cert(vec![cert.der().clone()], key.into())
+        let config = builder.and_then(|builder| {
+            builder.with_no_client_auth().with_single_cert(vec![cert.der().clone()], key.into())
         });
         let acceptor = Arc::new(config.expect("the provider supports its own key")).into();
         Self { acceptor, fingerprint: digest(cert.der()) }
@@ -71,6 +72,7 @@ impl Link {
                 (rank, Self::dial_one(address, fingerprint).await)
             });
         }
+
         let mut failure = io::ErrorKind::AddrNotAvailable.into();
         while let Some(attempt) = attempts.next().await {
             match attempt {
@@ -86,6 +88,7 @@ impl Link {
     async fn dial_one(address: &str, fingerprint: Digest) -> io::Result<Self> {
         let socket = limited(TcpStream::connect(address)).await?;
         socket.set_nodelay(true)?;
+
         let config = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .expect("the provider supports TLS 1.3")
@@ -154,6 +157,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
         if length > limit {
             return Err(unexpected());
         }
+
         let mut data = vec![0; length];
         for chunk in data.chunks_mut(CHUNK_BYTES) {
             timeout(self.silence_max, self.stream.read_exact(chunk)).await??;

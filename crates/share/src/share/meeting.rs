@@ -57,7 +57,8 @@ pub type Connection = tokio_rustls::TlsStream<TcpStream>;
 
 type Arrival = Result<Connection, Error>;
 
-struct Attendant {
+/// What one side of a meeting lists in its group.
+struct Participant {
     is_host: bool,
     address: String,
     fingerprint: Digest,
@@ -82,11 +83,12 @@ impl Meeting {
             let side = self.side;
             let mut task = JoinSet::new();
             task.spawn_boxed(async move {
-                let last = attend(&share, side, &sender).await;
+                let last = take_part(&share, side, &sender).await;
                 let _ = sender.send(last).await;
             });
             (task, arrivals)
         });
+
         let stopped = || Err(Error::new(ErrorKind::Aborted, "the meeting has stopped"));
         let arrival = arrivals.recv().await.unwrap_or_else(stopped);
         if self.side == Side::Guest || arrival.is_err() {
@@ -97,36 +99,40 @@ impl Meeting {
 }
 
 /// Returns a guest's connection. Those of a host go to `arrivals`.
-async fn attend(share: &Share, side: Side, arrivals: &mpsc::Sender<Arrival>) -> Arrival {
+async fn take_part(share: &Share, side: Side, arrivals: &mpsc::Sender<Arrival>) -> Arrival {
     let group = share.client.group(&format!("{}/meeting", share.key()?));
-    // This tells the faults that no further attempt mends.
+    // A permanent fault, such as an engine without groups, shows here.
     drop(group.watch()?);
+
     let (network, listener) = &match Network::bind(share).await {
         Ok(bound) => bound,
         // A share can have the fixed port. This side can still dial.
         Err(_) => Network::bind(&address::with_free_port(share)?).await?,
     };
+
     let secret: [u8; 32] = rand::random();
-    let own = Attendant {
+    let own = Participant {
         is_host: side == Side::Host,
         address: network.address.clone(),
         fingerprint: network.identity.fingerprint,
         proof: digest(&secret),
     };
+
     let listing = Listing::new(share, group.clone());
     let (incoming, links) = mpsc::channel(1);
     let incoming = own.is_host.then_some(incoming);
-    let admission = Admission::ListedSecret(|payload| Some(Attendant::parse(payload)?.proof));
+    let admission = Admission::ListedSecret(|payload| Some(Participant::parse(payload)?.proof));
     let presence = Presence { network, share, group, secret, admission, incoming };
+
     tokio::select! {
         never = stay_listed(listing, &own) => match never {},
         never = presence.run(listener) => match never {},
-        never = welcome(links, arrivals), if own.is_host => match never {},
+        never = accept_guests(links, arrivals), if own.is_host => match never {},
         connection = find_host(network, &secret), if !own.is_host => Ok(connection),
     }
 }
 
-async fn stay_listed(mut listing: Listing, own: &Attendant) -> Infallible {
+async fn stay_listed(mut listing: Listing, own: &Participant) -> Infallible {
     let mut is_failing = false;
     loop {
         let error = listing.set(Some(own.payload())).await.err();
@@ -139,7 +145,10 @@ async fn stay_listed(mut listing: Listing, own: &Attendant) -> Infallible {
 }
 
 /// Both sides may have dialled. Only the link that the guest accepts becomes a connection.
-async fn welcome(mut links: mpsc::Receiver<Link>, arrivals: &mpsc::Sender<Arrival>) -> Infallible {
+async fn accept_guests(
+    mut links: mpsc::Receiver<Link>,
+    arrivals: &mpsc::Sender<Arrival>,
+) -> Infallible {
     let greet = |mut link: Link| async move {
         if matches!(link.receive().await, Ok(Message::Accept))
             && link.send(&Message::Accept).await.is_ok()
@@ -152,14 +161,17 @@ async fn welcome(mut links: mpsc::Receiver<Link>, arrivals: &mpsc::Sender<Arriva
 }
 
 async fn find_host(network: &Network, secret: &[u8; 32]) -> Connection {
-    let hosts = || network.listed(|payload| Attendant::parse(payload).filter(|it| it.is_host));
-    let mut looks = network.members.subscribe();
+    let hosts = || {
+        network.listed(|payload| Participant::parse(payload).filter(|attendant| attendant.is_host))
+    };
+    let mut polls = network.members.subscribe();
     let mut warns_at = Some(clock::now() + 3 * SILENCE_MAX);
+
     loop {
-        let _ = looks.changed().await;
+        let _ = polls.changed().await;
         // A host that was killed stays listed for a while, before its successor.
         for host in hosts().iter().rev() {
-            let error = match visit(network, host, secret).await {
+            let error = match connect_to_host(network, host, secret).await {
                 Ok(connection) => return connection,
                 Err(error) => error,
             };
@@ -173,7 +185,11 @@ async fn find_host(network: &Network, secret: &[u8; 32]) -> Connection {
     }
 }
 
-async fn visit(network: &Network, host: &Attendant, secret: &[u8; 32]) -> io::Result<Connection> {
+async fn connect_to_host(
+    network: &Network,
+    host: &Participant,
+    secret: &[u8; 32],
+) -> io::Result<Connection> {
     let mut link = network.connect(&host.address, host.fingerprint, secret).await?;
     link.send(&Message::Accept).await?;
     match link.receive().await? {
@@ -189,7 +205,7 @@ fn into_connection(link: Link) -> Connection {
     link.stream
 }
 
-impl Attendant {
+impl Participant {
     fn payload(&self) -> String {
         let side = if self.is_host { "host" } else { "guest" };
         format!("{side} {} {} {}", self.address, hex(&self.fingerprint), hex(&self.proof))

@@ -158,6 +158,7 @@ impl Report {
 }
 
 async fn first<T: Clone>(value: &watch::Sender<Option<T>>) -> T {
-    let found = value.subscribe().wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+    let found =
+        value.subscribe().wait_for(Option::is_some).await.ok().and_then(|value| value.clone());
     found.expect("the sender outlives this call")
 }

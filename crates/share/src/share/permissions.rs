@@ -10,7 +10,7 @@ use althing_swarm::{Entry, Kind};
 
 use super::acl::Acls;
 use super::content::Content;
-use super::disk::{is_planted, set_mode};
+use super::disk::{is_of_other_user, set_mode};
 use super::files::{Root, failed, inner_path};
 use super::receipt::Receipt;
 
@@ -31,6 +31,7 @@ pub(super) fn inherit(
         let path = staged.path(entry);
         let former_path = target.path(entry);
         let unkept = |error| failed("keep the permissions of", &former_path, error);
+
         match former_path.symlink_metadata().ok().filter(|former| !former.is_symlink()) {
             Some(former) => {
                 // A file that becomes a program may be run by those who could read it.
@@ -38,7 +39,7 @@ pub(super) fn inherit(
                     if former.mode() & 0o100 == 0 { (former.mode() & 0o044) >> 2 } else { 0 };
                 allowed &=
                     !(former_mode(receipt, entry) & !(former.mode() | runnable) & GROUP_AND_OTHERS);
-                if !is_planted(&target.0) && !is_planted(&former_path) {
+                if !is_of_other_user(&target.0) && !is_of_other_user(&former_path) {
                     // While the source keeps its mode, the receiver's choice of one stands.
                     let is_kept = received_mode(receipt, entry) == Some(source_mode)
                         && former.is_dir() == (entry.kind == Kind::Folder);
@@ -113,6 +114,7 @@ fn take_from_folder(path: &Path) -> io::Result<u32> {
 fn take_group(path: &Path, model: &Metadata, mode: u32) -> io::Result<u32> {
     let found = path.metadata()?;
     let has_group = found.gid() == model.gid() || chown(path, None, Some(model.gid())).is_ok();
+
     let special = match found.is_dir() && model.is_dir() {
         true if has_group => model.mode() & (STICKY | SET_GROUP),
         true => model.mode() & STICKY,
@@ -123,6 +125,7 @@ fn take_group(path: &Path, model: &Metadata, mode: u32) -> io::Result<u32> {
         // `restrict` fails if this leaves it open.
         let _ = set_mode(path, mode);
     }
+
     // With another group, members and others change places. Both get only what both had.
     let common = mode & (mode >> 3) & model.mode() & (model.mode() >> 3) & 0o007;
     Ok(if has_group { mode } else { (mode & 0o700) | (common << 3) | common })
@@ -139,6 +142,7 @@ fn restrict(path: &Path, entry: &Entry, allowed: u32) -> Result<(), Error> {
     if surplus == 0 {
         return Ok(());
     }
+
     match set_mode(path, mode & !surplus) {
         Err(error) if surplus & 0o044 != 0 => Err(failed("restrict the mode of", path, error)),
         // Some disks, such as those with FAT, have one mode for all files.

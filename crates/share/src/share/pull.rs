@@ -25,9 +25,9 @@ use super::tracker::{Contact, Record, hex, parse_digest};
 
 /// The pause while there is no peer to ask.
 const IDLE_PAUSE: Duration = Duration::from_millis(50);
-/// The pause between two looks for a share that has no peer.
+/// The pause between two searches for a share that has no peer.
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);
-/// The number of peers that are asked for the manifest after one look.
+/// The number of peers that one search asks for the manifest.
 const ASKED_MAX: usize = 3;
 
 /// When something last arrived, and why a peer last failed.
@@ -43,7 +43,9 @@ pub(super) async fn manifest(
     let activity = Activity::new();
     loop {
         let current = share.record().await?;
-        if let Some(record) = current.filter(|it| wanted.is_none_or(|wanted| wanted == it.digest)) {
+        if let Some(record) =
+            current.filter(|record| wanted.is_none_or(|wanted| wanted == record.digest))
+        {
             let presence = record.presence(share, network);
             let found = tokio::select! {
                 found = search(share, network, &record, &activity) => found?,
@@ -78,6 +80,7 @@ async fn search(
                 Err(error) => activity.fail(contact, &error),
             }
         }
+
         if activity.is_over(share) {
             return Err(activity.error(format!("no peer serves the share `{}`", share.name)));
         }
@@ -118,6 +121,7 @@ pub(super) async fn pieces(swarm: &Arc<Swarm>) -> Result<(), Error> {
     for lane in 0..LANES {
         lanes.spawn_boxed(run_lane(swarm.clone(), lane, activity.clone()));
     }
+
     loop {
         let before = clock::now();
         tokio::select! {
@@ -128,6 +132,7 @@ pub(super) async fn pieces(swarm: &Arc<Swarm>) -> Result<(), Error> {
         if clock::since(before) > SILENCE_MAX / 2 {
             activity.advance();
         }
+
         let missing = swarm.state.lock().pieces.first_missing();
         if let Some(piece) = missing.filter(|_| activity.is_over(&swarm.share)) {
             let part =
@@ -148,11 +153,13 @@ async fn run_lane(swarm: Arc<Swarm>, lane: usize, activity: Arc<Activity>) -> Re
             }
             state.neighbours.choose(lane, now()).and_then(|id| state.contacts.get(&id).cloned())
         };
+
         let kept = link.take().filter(|(id, _)| Some(*id) == contact.as_ref().map(Contact::id));
         let Some(contact) = contact else {
             sleep(IDLE_PAUSE).await;
             continue;
         };
+
         let pull = async {
             let mut open = match kept {
                 Some((_, link)) => link,
@@ -162,6 +169,7 @@ async fn run_lane(swarm: Arc<Swarm>, lane: usize, activity: Arc<Activity>) -> Re
             link = Some((contact.id(), open));
             Ok(trouble)
         };
+
         let trouble = match pull.await {
             Ok(None) => continue,
             Ok(Some(trouble)) => trouble,
@@ -171,6 +179,7 @@ async fn run_lane(swarm: Arc<Swarm>, lane: usize, activity: Arc<Activity>) -> Re
                 Trouble::Unreachable
             }
         };
+
         let is_new = swarm.state.lock().neighbours.report(contact.id(), trouble, now());
         if trouble == Trouble::Corrupt && is_new {
             logging::warn!("{} has sent a wrong piece, and is not asked again", contact.address);
@@ -191,9 +200,11 @@ async fn pull_piece(
         Message::Nothing => return Ok(Some(Trouble::Empty)),
         _ => return Err(unexpected().into()),
     };
+
     if !swarm.state.lock().pieces.accept(piece) {
         return Ok(link.send(&Message::Decline).await.map(|()| None)?);
     }
+
     let length = swarm.content.manifest.layout.piece_length(piece);
     let receive = async {
         link.send(&Message::Accept).await?;
@@ -203,6 +214,7 @@ async fn pull_piece(
     };
     let is_stored = receive.await;
     swarm.state.lock().pieces.abandon(piece);
+
     if is_stored? {
         return Ok(None);
     }
@@ -218,6 +230,7 @@ fn store(swarm: &Swarm, piece: u32, data: &[u8]) -> Result<bool, Error> {
         return Ok(false);
     }
     swarm.with_root(|root| root.write(layout, piece, data))?;
+
     let mut state = swarm.state.lock();
     let mut progress = swarm.report.progress.lock();
     progress.bytes += data.len() as u64;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_swarm::{Digest, Layout, Manifest};
 
-use super::disk::is_planted;
+use super::disk::is_of_other_user;
 use super::files::hidden_name;
 
 const FORMAT: u8 = 1;
@@ -32,9 +32,13 @@ impl Receipt {
     pub(super) fn read(target: &Path) -> Option<Self> {
         let path = path_for(target);
         let found = path.symlink_metadata().ok()?;
-        if !found.is_file() || found.len() > 4 * Manifest::BYTES_MAX as u64 || is_planted(&path) {
+        if !found.is_file()
+            || found.len() > 4 * Manifest::BYTES_MAX as u64
+            || is_of_other_user(&path)
+        {
             return None;
         }
+
         let bytes = fs::read(path).ok()?;
         Self::decode(&mut Reader::new(bytes.strip_prefix(&[FORMAT])?)).ok()
     }
@@ -42,9 +46,11 @@ impl Receipt {
     pub(super) fn write(&self, target: &Path) -> io::Result<()> {
         let mut bytes = vec![FORMAT];
         self.encode(&mut Writer(&mut bytes));
+
         let path = path_for(target);
         let partial = path.with_extension(format!("new-{:08x}", rand::random::<u32>()));
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&partial)?;
+
         let written = file.write_all(&bytes).and_then(|()| file.sync_all());
         drop(file);
         written

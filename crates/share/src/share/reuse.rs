@@ -13,7 +13,7 @@ use althing_engine_api::Error;
 use althing_swarm::{Layout, Manifest, Part};
 
 use super::disk::find;
-use super::files::{Root, Work, digest};
+use super::files::{BlockingWork, Root, digest};
 use super::peer::Phase;
 
 /// Returns the pieces that hold only zeros, as new files do.
@@ -32,7 +32,7 @@ pub(super) fn copy(
     root: &Root,
     manifest: &Manifest,
     stored: &mut Vec<u32>,
-    work: &Work,
+    work: &BlockingWork,
 ) -> Result<(), Error> {
     let Manifest { layout, digests } = manifest;
     let missing = (0..layout.piece_count()).filter(|piece| stored.binary_search(piece).is_err());
@@ -40,6 +40,7 @@ pub(super) fn copy(
     if missing.is_empty() {
         return Ok(());
     }
+
     let older = OlderFiles::list(similar, work);
     work.report.begin(Phase::Checking, 0, layout.size());
     for piece in missing {
@@ -64,7 +65,7 @@ struct OlderFiles {
 }
 
 impl OlderFiles {
-    fn list(root: &Path, work: &Work) -> Self {
+    fn list(root: &Path, work: &BlockingWork) -> Self {
         let mut sizes = BTreeMap::new();
         let _ = find(root, |path, found| {
             if found.is_file() {
@@ -81,8 +82,10 @@ impl OlderFiles {
         let places = |from_end| {
             layout.parts(piece).map(|part| self.locate(&part, from_end)).collect::<Option<Vec<_>>>()
         };
+
         let mut guesses = vec![places(false), places(true)];
         guesses.dedup();
+
         guesses.into_iter().flatten().filter_map(|places| {
             let mut data = Vec::new();
             for (path, offset, length) in places {

@@ -9,12 +9,12 @@ use althing_engine_api::{Error, ErrorKind};
 use althing_swarm::{Entry, Kind, Layout, Manifest, Modes};
 
 use super::content::Content;
-use super::files::{Root, Work, changed, failed, inner_path};
+use super::files::{BlockingWork, Root, changed, failed, inner_path};
 use super::selection::Selection;
 
 pub(super) const EXCLUDE_HINT: &str = "leave it out with --exclude";
 
-/// What a write to a file changes.
+/// The inode, time and size of a file. A write to the file changes at least one of them.
 pub(super) type Stamp = (u64, i64, i64, u64);
 
 /// Fails if a file changes meanwhile, because its pieces would mix two versions.
@@ -22,13 +22,14 @@ pub(super) fn content(
     root: &Root,
     name: &[u8],
     selection: &Selection,
-    work: &Work,
+    work: &BlockingWork,
 ) -> Result<(Content, Vec<Stamp>), Error> {
     let (layout, stamps, modes) = list(root, name, selection, work)?;
     let digests = root.digests(&layout, work)?;
+
     for (entry, before) in layout.entries().iter().zip(&stamps) {
         let path = root.path(entry);
-        let is_same = || fs::metadata(&path).is_ok_and(|it| stamp(&it) == *before);
+        let is_same = || fs::metadata(&path).is_ok_and(|metadata| stamp(&metadata) == *before);
         if matches!(entry.kind, Kind::File { .. }) && !is_same() {
             return Err(changed(&path, ""));
         }
@@ -40,7 +41,7 @@ pub(super) fn content(
 pub(super) fn difference(
     root: &Root,
     manifest: &Manifest,
-    work: &Work,
+    work: &BlockingWork,
 ) -> Result<Option<PathBuf>, Error> {
     let wanted = manifest.layout.entries();
     let layout = match list(root, &wanted[0].path, &Selection::default(), work) {
@@ -49,6 +50,7 @@ pub(super) fn difference(
         }
         found => found?.0,
     };
+
     let found = layout.entries();
     // A strict umask makes every copy private, so that bit does not count.
     let same = found
@@ -56,10 +58,12 @@ pub(super) fn difference(
         .zip(wanted)
         .take_while(|(a, b)| (&a.path, &a.kind) == (&b.path, &b.kind))
         .count();
+
     let others = [found.get(same), wanted.get(same)].into_iter().flatten();
     if let Some(path) = others.map(|entry| root.path(entry)).min() {
         return Ok(Some(path));
     }
+
     let piece = root.first_wrong_piece(manifest, work)?;
     Ok(piece.and_then(|piece| layout.parts(piece).next()).map(|part| root.path(part.entry)))
 }
@@ -69,13 +73,14 @@ pub(super) fn list(
     root: &Root,
     name: &[u8],
     selection: &Selection,
-    work: &Work,
+    work: &BlockingWork,
 ) -> Result<(Layout, Vec<Stamp>, Modes), Error> {
     let mut modes = Vec::new();
     let mut entries = Vec::new();
     let mut stamps = Vec::new();
     let mut folders_above = Vec::new();
     let mut unread = vec![name.to_vec()];
+
     while let Some(path) = unread.pop().filter(|_| entries.len() <= Layout::ENTRIES_MAX) {
         work.check()?;
         let mut entry = Entry { path, kind: Kind::Folder, is_private: false };
@@ -84,11 +89,13 @@ pub(super) fn list(
         if selection.matches(inner, || path.is_dir()) {
             continue;
         }
+
         let depth = inner.components().count();
         let unreadable = |error| failed("read", &path, error);
         let follows = entries.is_empty() || selection.follows_links();
         let read = if follows { fs::metadata } else { fs::symlink_metadata };
         let metadata = read(&path).map_err(unreadable)?;
+
         // A peer that knows only this bit must not open what is closed to anyone.
         entry.is_private = !metadata.is_symlink() && metadata.mode() & 0o044 != 0o044;
         modes.push(metadata.mode());
@@ -106,6 +113,7 @@ pub(super) fn list(
                 return Err(Error::new(ErrorKind::Input, message).with_hint(EXCLUDE_HINT));
             }
             folders_above.push(identity);
+
             let first = unread.len();
             for child in fs::read_dir(&path).map_err(unreadable)? {
                 let name = child.map_err(unreadable)?.file_name();
@@ -115,16 +123,19 @@ pub(super) fn list(
         } else {
             return Err(special(&path));
         }
+
         entries.push(entry);
         stamps.push(stamp(&metadata));
     }
+
     let layout = Layout::new(entries).map_err(|invalid| {
         let error = Error::new(ErrorKind::Input, invalid.to_string());
-        match invalid.reason.contains("link") {
-            true => error.with_hint(
+        if invalid.reason.contains("link") {
+            error.with_hint(
                 "pass --follow-links to send what it leads to, or leave it out with --exclude",
-            ),
-            false => error,
+            )
+        } else {
+            error
         }
     })?;
     let modes = Modes::new(&layout, modes);

@@ -24,6 +24,7 @@ impl Selection {
                 .with_source(error)
                 .with_hint("write it as a line of .gitignore, such as `.venv` or `*.log`")
         };
+
         let mut builder = GitignoreBuilder::new(".");
         for pattern in patterns {
             // For Git, these two match nothing, and the files would travel.
@@ -34,7 +35,9 @@ impl Selection {
             };
             builder.add_line(None, &line).map_err(invalid)?;
         }
-        let excluded = Some(builder.build().map_err(invalid)?).filter(|it| !it.is_empty());
+
+        let excluded =
+            Some(builder.build().map_err(invalid)?).filter(|patterns| !patterns.is_empty());
         Ok(Self { excluded, follows_links })
     }
 
@@ -59,6 +62,7 @@ impl Selection {
 pub(super) fn warn_of_outer_paths(patterns: &[String], path: &Path) {
     let path = path.strip_prefix(".").unwrap_or(path);
     let absolute = std::path::absolute(Path::new(".").join(path)).unwrap_or_default();
+
     for pattern in patterns {
         if pattern.contains(',') && !pattern.contains('{') {
             logging::warn!("{pattern:?} is one pattern; repeat --exclude for several");

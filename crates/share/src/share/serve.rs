@@ -49,11 +49,13 @@ pub(super) async fn accept(swarm: &Arc<Swarm>, mut links: mpsc::Receiver<Link>) 
 async fn answer(swarm: Arc<Swarm>, mut link: Link, buffers: Arc<Semaphore>) -> Fault {
     swarm.receivers.fetch_add(1, Ordering::Relaxed);
     let mut last_sent = None;
+
     let fault = loop {
         if let Err(fault) = answer_once(&swarm, &mut link, &buffers, &mut last_sent).await {
             break fault;
         }
     };
+
     swarm.receivers.fetch_sub(1, Ordering::Relaxed);
     fault
 }
@@ -125,6 +127,7 @@ async fn offer(
         Message::Decline => return Ok(false),
         _ => return Err(unexpected().into()),
     }
+
     let _buffer = buffers.acquire().await;
     let data = read(swarm, piece).await?;
     link.send_data(&data).await?;

@@ -25,7 +25,7 @@ use rustix::io::Errno;
 
 use super::content::Content;
 use super::disk::{HEARTBEAT_FILE, Heartbeat, discard, lock_scope, remove};
-use super::files::{ROOM_HINT, Root, Work, changed, failed, hidden_name};
+use super::files::{BlockingWork, ROOM_HINT, Root, changed, failed, hidden_name};
 use super::reuse;
 
 /// Above this number of entries, one sync of the file system is faster than one for each.
@@ -52,10 +52,12 @@ impl Staging {
             Error::new(ErrorKind::Busy, format!("another process is fetching {target:?}"))
                 .with_hint("wait until it has ended, or choose another folder")
         };
+
         fs::create_dir_all(parent).map_err(unwritable)?;
         let scope = lock_scope(&parent.join(".")).map_err(unwritable)?;
         let folder = parent.join(hidden_name(target) + &scope);
         DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(unwritable)?;
+
         // A fetch that ends removes the folder, also between these steps.
         let gone = |error: io::Error| match error.kind() {
             io::ErrorKind::NotFound => busy(),
@@ -66,6 +68,7 @@ impl Staging {
             fs::TryLockError::Error(error) => failed("lock", &folder, error),
             fs::TryLockError::WouldBlock => busy(),
         })?;
+
         let found = fs::symlink_metadata(&folder).map_err(gone)?;
         // In a folder such as /tmp, another user could have put links there.
         if !found.is_dir() || found.uid() != rustix::process::geteuid().as_raw() {
@@ -75,6 +78,7 @@ impl Staging {
         if lock.metadata().map_err(gone)?.ino() != found.ino() {
             return Err(busy());
         }
+
         let heartbeat = Heartbeat::start(&folder).map_err(unwritable)?;
         let content = folder.join(format!("content-{:016x}", rand::random::<u64>()));
         Ok(Self { folder, content, lock, heartbeat, target: target.to_owned() })
@@ -91,15 +95,17 @@ impl Staging {
         content: &Content,
         digest: &Digest,
         similar: &[PathBuf],
-        work: &Work,
+        work: &BlockingWork,
     ) -> Result<Vec<u32>, Error> {
         let Manifest { layout, digests } = &content.manifest;
         let mark = self.folder.join("digest");
         let parent = self.folder.with_file_name(".");
         let stopped = self.heartbeat.abandoned(&parent, &hidden_name(&self.target), SILENCE_MAX);
+
         let is_same =
             [&self.folder].into_iter().chain(&stopped).any(|folder| self.take_over(folder, digest));
         stopped.iter().for_each(|folder| discard(folder));
+
         // A power loss or another process can have taken, cut or extended files.
         let is_usable = is_same && self.require_sizes(layout).is_ok();
         let found = is_usable.then(|| self.root().digests(layout, work).ok()).flatten();
@@ -107,6 +113,7 @@ impl Staging {
         if found.is_none() {
             self.clear().map_err(|error| failed("clear", &self.folder, error))?;
         }
+
         let mut stored: Vec<u32> = match &found {
             Some(found) => {
                 let is_stored = |piece: &u32| found[*piece as usize] == digests[*piece as usize];
@@ -114,8 +121,10 @@ impl Staging {
             }
             None => reuse::zeros(&content.manifest).collect(),
         };
-        let stored_bytes: usize = stored.iter().map(|it| layout.piece_length(*it)).sum();
+
+        let stored_bytes: usize = stored.iter().map(|piece| layout.piece_length(*piece)).sum();
         self.require_room(layout.size() - stored_bytes as u64)?;
+
         for (entry, mode) in content.entries() {
             work.check()?;
             let path = self.root().path(entry);
@@ -124,7 +133,9 @@ impl Staging {
                 created => created.map_err(|error| failed("create", &path, error))?,
             }
         }
+
         fs::write(&mark, digest).map_err(|error| failed("write", &mark, error))?;
+
         for copy in [&self.target].into_iter().chain(similar) {
             reuse::copy(copy, &self.root(), &content.manifest, &mut stored, work)?;
         }
@@ -132,12 +143,13 @@ impl Staging {
     }
 
     /// Reads the content back. Fails if another process has changed it since its pieces arrived.
-    pub(super) fn verify(&self, content: &Content, work: &Work) -> Result<(), Error> {
+    pub(super) fn verify(&self, content: &Content, work: &BlockingWork) -> Result<(), Error> {
         let Manifest { layout, .. } = &content.manifest;
         let root = self.root();
         if let Some(piece) = root.first_wrong_piece(&content.manifest, work)? {
             return Err(root.changed(layout, piece));
         }
+
         layout.entries().iter().try_for_each(|entry| {
             let path = root.path(entry);
             let is_intact = path.symlink_metadata().is_ok_and(|found| match &entry.kind {
@@ -199,6 +211,7 @@ impl Staging {
             Err(error) if UNSUPPORTED.contains(&error) || error == Errno::XDEV => {}
             exchanged => return Ok(exchanged?),
         }
+
         let former = self.folder.join(format!("former-{:08x}", rand::random::<u32>()));
         match fs::rename(&self.target, &former) {
             // A folder of a container's image can be removed, but not moved.
@@ -220,7 +233,8 @@ impl Staging {
     }
 
     fn require_sizes(&self, layout: &Layout) -> Result<(), Error> {
-        let mut files = layout.entries().iter().filter(|it| matches!(it.kind, Kind::File { .. }));
+        let mut files =
+            layout.entries().iter().filter(|entry| matches!(entry.kind, Kind::File { .. }));
         files.try_for_each(|entry| self.root().require_size(entry))
     }
 
@@ -236,8 +250,8 @@ impl Staging {
 
     fn require_room(&self, bytes: u64) -> Result<(), Error> {
         // Some file systems report no size.
-        let found = rustix::fs::fstatvfs(&self.lock).ok().filter(|it| it.f_blocks > 0);
-        let Some(free) = found.map(|it| it.f_bavail.saturating_mul(it.f_frsize)) else {
+        let found = rustix::fs::fstatvfs(&self.lock).ok().filter(|disk| disk.f_blocks > 0);
+        let Some(free) = found.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)) else {
             return Ok(());
         };
         if free >= bytes {
@@ -262,5 +276,5 @@ fn create(entry: &Entry, mode: u32, path: &Path) -> io::Result<()> {
 }
 
 fn sync(path: &Path) -> Result<(), Error> {
-    File::open(path).and_then(|it| it.sync_all()).map_err(|error| failed("write", path, error))
+    File::open(path).and_then(|file| file.sync_all()).map_err(|error| failed("write", path, error))
 }

@@ -26,7 +26,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
 use super::content::Content;
-use super::files::{Root, Work, digest, failed};
+use super::files::{BlockingWork, Root, digest, failed};
 use super::link::{Link, unexpected};
 use super::peer::Report;
 use super::scan;
@@ -85,13 +85,13 @@ impl Sender {
     #[compile_once]
     pub async fn of_path(path: PathBuf, selection: Selection) -> Result<Self, Error> {
         let report = Arc::default();
-        let read = move |work: &Work| {
+        let read = move |work: &BlockingWork| {
             let root = Root(path.canonicalize().map_err(|error| failed("read", &path, error))?);
             let (content, _) = scan::content(&root, b"files", &selection, work)?;
             Ok::<_, Error>((content.with_implied_modes(), root))
         };
 
-        let (content, root) = Work::run(&report, read).await?;
+        let (content, root) = BlockingWork::run(&report, read).await?;
         Ok(Self::new(Arc::new(content), root, &report))
     }
 
@@ -108,8 +108,9 @@ impl Sender {
     async fn send(&self, link: &mut Link<impl AsyncRead + AsyncWrite + Unpin>) -> io::Result<()> {
         link.send_data(&self.content.encoded).await?;
         let Message::Want(known) = link.receive().await? else { return Err(unexpected()) };
+
         for piece in
-            (0..self.content.manifest.layout.piece_count()).filter(|it| !known.contains(*it))
+            (0..self.content.manifest.layout.piece_count()).filter(|piece| !known.contains(*piece))
         {
             let sender = self.clone();
             match blocking(move || sender.read(piece)).await {
@@ -124,6 +125,7 @@ impl Sender {
                 }
             }
         }
+
         let Message::Accept = link.receive().await? else { return Err(unexpected()) };
         self.is_copied.store(true, Ordering::Relaxed);
         Ok(())
@@ -177,32 +179,36 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Receiver<S> {
         if digest(&encoded) != wanted {
             return Err(unexpected().into());
         }
+
         let content = Arc::new(Content::decode(encoded).map_err(io::Error::other)?);
         let count = content.manifest.layout.piece_count();
         let replaces = target.0.symlink_metadata().is_ok();
+
         let version = content.clone();
-        let prepare = move |work: &Work| {
+        let prepare = move |work: &BlockingWork| {
             if matches!(scan::difference(&target, &version.manifest, work), Ok(None)) {
                 return Ok(((0..count).collect(), None));
             }
             let staging = Staging::open(&target.0)?;
             Ok::<_, Error>((staging.prepare(&version, &wanted, &similar, work)?, Some(staging)))
         };
-        let (stored, staging) = Work::run(&Arc::default(), prepare).await?;
+        let (stored, staging) = BlockingWork::run(&Arc::default(), prepare).await?;
+
         let mut pieces = Pieces::new(count, 0);
         stored.into_iter().for_each(|piece| pieces.store(piece));
         self.0.send(&Message::Want(pieces.known().clone())).await?;
+
         if let Some(staging) = staging {
             for piece in (0..count).filter(|piece| !pieces.known().contains(*piece)) {
                 self.receive_piece(content.clone(), staging.root(), piece).await?;
             }
-            let finish = move |work: &Work| {
+            let finish = move |work: &BlockingWork| {
                 staging.verify(&content, work)?;
                 staging.sync(&content)?;
                 staging.publish(replaces)?;
                 staging.close()
             };
-            Work::run(&Arc::default(), finish).await?;
+            BlockingWork::run(&Arc::default(), finish).await?;
         }
         Ok(self.0.send(&Message::Accept).await?)
     }
@@ -220,10 +226,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Receiver<S> {
             }
             _ => return Err(unexpected().into()),
         }
+
         let data = self.0.receive_data(content.manifest.layout.piece_length(piece), || {}).await?;
-        blocking(move || match content.has_piece(piece, &data) {
-            true => Ok(root.write(&content.manifest.layout, piece, &data)?),
-            false => Err(unexpected().into()),
+        blocking(move || {
+            if content.has_piece(piece, &data) {
+                Ok(root.write(&content.manifest.layout, piece, &data)?)
+            } else {
+                Err(unexpected().into())
+            }
         })
         .await
     }

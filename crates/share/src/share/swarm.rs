@@ -15,7 +15,7 @@ use tokio::sync::{Notify, mpsc};
 
 use super::content::Content;
 use super::destination::Destination;
-use super::files::{Root, Work, digest};
+use super::files::{BlockingWork, Root, digest};
 use super::link::Link;
 use super::listing::Listing;
 use super::network::{Network, Presence};
@@ -68,15 +68,19 @@ pub(super) async fn serve(
     share.key()?;
     let (network, listener) = Network::bind(&share).await?;
     report.begin(Phase::Checking, 0, 0);
+
     let settings = share.clone();
-    let original = Work::run(&report, move |work| Original::read(&settings, &path, work)).await?;
+    let original =
+        BlockingWork::run(&report, move |work| Original::read(&settings, &path, work)).await?;
     let content = original.content.clone();
     let root = original.root.clone();
     let digest = digest(&content.encoded);
+
     if share.is_versioned {
         share.name = format!("{}/{}", share.name, hex(&digest));
     }
     let _ = report.sender.set(Sender::new(content.clone(), root.clone(), &report));
+
     let record = share.publish(digest).await?;
     let stored = (0..content.manifest.layout.piece_count()).collect();
     let start = Start { record, content, root, stored, role: Role::Source };
@@ -95,13 +99,15 @@ pub(super) async fn fetch(
         return Err(Error::new(ErrorKind::Input, format!("{name:?} is no name for a copy"))
             .with_hint("write one name without `/`, and pass its folder separately"));
     }
+
     let (network, listener) = Network::bind(&share).await?;
     let (record, content) = pull::manifest(&share, &network, &listener).await?;
     let content = Arc::new(content);
     let former = if share.replaces { share.former_versions().await? } else { Vec::new() };
+
     let settings = share.clone();
     let similar = share.similar.clone();
-    let prepare = move |work: &Work| {
+    let prepare = move |work: &BlockingWork| {
         work.report.begin(Phase::Checking, 0, content.manifest.layout.size());
         let destination = Destination::new(settings, &folder, content.clone(), record, former)?;
         if destination.has_content(work)? {
@@ -114,7 +120,8 @@ pub(super) async fn fetch(
         let start = Start { record, content, root: staging.root(), stored, role: Role::Fetching };
         Ok::<_, Error>((start, Some((staging, destination))))
     };
-    let (start, staging) = Work::run(&report, prepare).await?;
+
+    let (start, staging) = BlockingWork::run(&report, prepare).await?;
     Swarm::new(share, start, None, network, report).run(listener, staging).await
 }
 
@@ -130,11 +137,13 @@ impl Swarm {
         let address = network.address.clone();
         let layout = &content.manifest.layout;
         report.progress.lock().address = Some(address.clone());
+
         let own = Contact { role, address, fingerprint: network.identity.fingerprint };
         let mut pieces = Pieces::new(layout.piece_count(), own.id());
         stored.iter().for_each(|piece| pieces.store(*piece));
-        let bytes = stored.iter().map(|it| layout.piece_length(*it) as u64).sum();
+        let bytes = stored.iter().map(|piece| layout.piece_length(*piece) as u64).sum();
         report.begin(Phase::Fetching, bytes, layout.size());
+
         let neighbours = Neighbours::new(own.id(), now());
         let state = Mutex::new(State { own, pieces, neighbours, contacts: BTreeMap::new() });
         let root = RwLock::new(root);
@@ -163,25 +172,31 @@ impl Swarm {
         let own = self.state.lock().own.clone();
         let mut listing = Listing::new(&self.share, self.share.group(&self.record));
         listing.set(Some(own.payload())).await?;
+
         let (incoming, links) = mpsc::channel(1);
         let presence = self.record.presence(&self.share, &self.network);
         let presence = Presence { incoming: Some(incoming), ..presence };
+
         let transfer = async {
             if let Some((staging, destination)) = staging {
                 pull::pieces(&self).await?;
                 let swarm = self.clone();
                 // The last check has a report of its own, so that the progress does not go back.
-                Work::run(&Arc::default(), move |work| swarm.finish(staging, &destination, work))
-                    .await?;
+                BlockingWork::run(&Arc::default(), move |work| {
+                    swarm.finish(staging, &destination, work)
+                })
+                .await?;
             }
             Ok(())
         };
+
         let complete = async {
             let is_outdated =
                 own.role != Role::Source && freshness::ask_during(&self, transfer).await?;
             self.report_complete(is_outdated);
             std::future::pending().await
         };
+
         tokio::select! {
             result = complete => result,
             error = serve::accept(&self, links) => Err(error),
@@ -195,13 +210,15 @@ impl Swarm {
         &self,
         staging: Staging,
         destination: &Destination,
-        work: &Work,
+        work: &BlockingWork,
     ) -> Result<(), Error> {
         staging.verify(&self.content, work)?;
+
         let stop_reads = || self.root.write().unwrap_or_else(PoisonError::into_inner);
         let mut root = None;
         destination.publish(&staging, work, || _ = root.get_or_insert_with(stop_reads))?;
         *root.unwrap_or_else(stop_reads) = Root(destination.path.clone());
+
         self.state.lock().own.role = Role::Complete;
         staging.close()
     }
@@ -209,9 +226,10 @@ impl Swarm {
     fn report_complete(&self, is_outdated: bool) {
         let layout = &self.content.manifest.layout;
         let digest = hex(&self.record.digest);
-        let files = layout.entries().iter().filter(|it| matches!(it.kind, Kind::File { .. }));
+        let files = layout.entries().iter().filter(|entry| matches!(entry.kind, Kind::File { .. }));
         let files = files.count() as u64;
         let bytes = layout.size();
+
         self.report.begin(Phase::Serving, bytes, bytes);
         let path = self.with_root(|root| root.0.clone());
         self.report.complete.send_replace(Some(Complete {
@@ -232,9 +250,10 @@ impl Swarm {
     }
 
     async fn stay_listed(&self, mut listing: Listing) -> Infallible {
-        let mut looks = self.network.members.subscribe();
+        let mut polls = self.network.members.subscribe();
         let mut is_failing = false;
         let mut is_newest = self.state.lock().own.role == Role::Source;
+
         loop {
             let payload = self.state.lock().own.payload();
             let refresh = async {
@@ -248,31 +267,33 @@ impl Swarm {
                 }
                 Ok::<_, Error>(())
             };
+
             let error = refresh.await.err();
             if let Some(error) = error.as_ref().filter(|_| !is_failing) {
                 logging::warn!("cannot list this peer of `{}`: {error}", self.share.name);
             }
             is_failing = error.is_some();
-            let _ = looks.changed().await;
+            let _ = polls.changed().await;
         }
     }
 
     /// While the engine fails, the transfer goes on among the known peers.
     async fn follow_contacts(&self) -> Infallible {
-        let mut looks = self.network.members.subscribe();
+        let mut polls = self.network.members.subscribe();
         loop {
             self.update_contacts(self.network.listed(Contact::parse));
-            let _ = looks.changed().await;
+            let _ = polls.changed().await;
         }
     }
 
     fn update_contacts(&self, found: Vec<Contact>) {
         let mut state = self.state.lock();
         let State { own, neighbours, contacts, .. } = &mut *state;
-        *contacts = found.into_iter().map(|it| (it.id(), it)).collect();
+        *contacts = found.into_iter().map(|contact| (contact.id(), contact)).collect();
         contacts.remove(&own.id());
         neighbours.set_members(contacts.keys().copied());
-        let count = |role| contacts.values().filter(|it| it.role == role).count();
+
+        let count = |role| contacts.values().filter(|contact| contact.role == role).count();
         let fetching = count(Role::Fetching);
         *self.report.is_needed.lock() =
             self.receivers.load(Ordering::Relaxed) > 0 || fetching > 0 && count(Role::Source) == 0;

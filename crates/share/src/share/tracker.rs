@@ -17,7 +17,7 @@ const PREFIX: &str = "althing/shares/";
 /// The start of the key with a share's former digests, by which a receiver knows an old copy.
 const FORMER_PREFIX: &str = "althing/shared/";
 const FORMER_MAX: usize = 32;
-/// It covers the key, the members' payloads, the manifest and the messages.
+/// The version of the key, the members' payloads, the manifest and the messages.
 const VERSION: &str = "1";
 
 /// What the engine knows of a share, without its secret.
@@ -45,7 +45,8 @@ pub async fn list(client: &Client, page: &Page) -> Result<Vec<Status>, Error> {
             let time = SystemTime::UNIX_EPOCH + Duration::from_millis(record.time);
             status.content = Some((hex(&record.digest), time));
             let contacts = share.contacts(&record).await?;
-            status.peers = contacts.into_iter().map(|it| (it.role, it.address)).collect();
+            status.peers =
+                contacts.into_iter().map(|contact| (contact.role, contact.address)).collect();
         }
         shares.push(status);
     }
@@ -98,17 +99,19 @@ impl Share {
         let key = self.key()?;
         loop {
             let found = kv.get(&key).await?;
-            let former = found.as_ref().and_then(|it| Record::parse(&it.value));
-            if let Some(record) = former.filter(|it| it.digest == digest) {
+            let former = found.as_ref().and_then(|entry| Record::parse(&entry.value));
+            if let Some(record) = former.filter(|record| record.digest == digest) {
                 return Ok(record);
             }
+
             if let Some(former) = former {
                 let digests = [former.digest].into_iter().chain(self.former_versions().await?);
                 let words = Vec::from_iter(digests.take(FORMER_MAX).map(|digest| hex(&digest)));
                 kv.write(Write::put(self.former_key(), words.join(" "))).await?;
             }
+
             let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
-            let time = former.map_or(now, |it| now.max(it.time.saturating_add(1)));
+            let time = former.map_or(now, |record| now.max(record.time.saturating_add(1)));
             let record = Record { digest, secret: rand::random(), time };
             if self.write(&record, found).await? {
                 return Ok(record);
@@ -139,7 +142,7 @@ impl Share {
     /// newer one.
     pub(super) async fn restore(&self, record: &Record) -> Result<bool, Error> {
         let found = self.client.kv().get(&self.key()?).await?;
-        match found.as_ref().map(|it| Record::parse(&it.value)) {
+        match found.as_ref().map(|entry| Record::parse(&entry.value)) {
             Some(Some(current)) if current.secret == record.secret => Ok(true),
             Some(current) if current.is_none_or(|it| it.time >= record.time) => Ok(false),
             _ => self.write(record, found).await.map(|_| true),
@@ -160,7 +163,7 @@ impl Share {
 
     pub(super) async fn contacts(&self, record: &Record) -> Result<Vec<Contact>, Error> {
         let members = self.group(record).members().await?;
-        Ok(members.iter().filter_map(|it| Contact::parse(&it.payload)).collect())
+        Ok(members.iter().filter_map(|member| Contact::parse(&member.payload)).collect())
     }
 
     pub(super) fn key(&self) -> Result<String, Error> {
@@ -199,14 +202,16 @@ impl Contact {
     }
 
     pub(super) fn payload(&self) -> String {
-        let (_, role) = ROLES.iter().find(|it| it.0 == self.role).expect("each role has a name");
+        let (_, role) =
+            ROLES.iter().find(|(role, _)| *role == self.role).expect("each role has a name");
         format!("{role} {} {}", self.address, hex(&self.fingerprint))
     }
 
     pub(super) fn parse(payload: &[u8]) -> Option<Self> {
         let [role, address, fingerprint] = words(payload)?;
-        let (role, _) = *ROLES.iter().find(|it| it.1 == role)?;
-        let address = Some(address).filter(|it| it.bytes().all(|byte| byte.is_ascii_graphic()))?;
+        let (role, _) = *ROLES.iter().find(|(_, name)| *name == role)?;
+        let address =
+            Some(address).filter(|text| text.bytes().all(|byte| byte.is_ascii_graphic()))?;
         Some(Self { role, address: address.to_owned(), fingerprint: from_hex(fingerprint)? })
     }
 }

@@ -10,7 +10,7 @@ use crate::share::link::Link;
 
 /// Maximum number of calls of one peer. A further one displaces the oldest.
 pub(super) const CALLS_MAX: usize = 16;
-/// Within this time, a peer of the largest swarm has read the call.
+/// How long a call stays listed. Within this time, a peer of the largest swarm has read it.
 const CALL_LIFE: Duration = Duration::from_secs(30);
 
 #[derive(Default)]

@@ -29,14 +29,15 @@ use super::link::{Identity, Link};
 use super::tracker::peer_id;
 
 /// How long a peer dials before it also calls. A firewall often drops packets without a word.
-const DIAL_LEAD: Duration = Duration::from_secs(1);
+const DIAL_HEAD_START: Duration = Duration::from_secs(1);
 
 /// One peer's means to connect. They work while its [`Presence`] runs.
 pub(super) struct Network {
     pub(super) identity: Identity,
     /// The most promising `HOST:PORT` of this peer.
     pub(super) address: String,
-    /// The payloads of the members, oldest first. It tells of each look, also of a failed one.
+    /// The payloads of the members, oldest first. Each poll of the engine notifies, also a failed
+    /// one.
     pub(super) members: watch::Sender<Vec<Vec<u8>>>,
     addresses: Addresses,
     calls: Mutex<Calls>,
@@ -57,8 +58,8 @@ impl Network {
         Ok((network, listener))
     }
 
-    /// A refusal fails it at once, because that peer is most likely dead. The call stays, and a
-    /// later attempt takes the answer.
+    /// Returns a link to a peer, dialled by either side. A refusal fails at once, because that peer
+    /// is most likely dead. The call stays listed, and a later attempt takes its answer.
     pub(super) async fn connect(
         &self,
         address: &str,
@@ -67,6 +68,7 @@ impl Network {
     ) -> io::Result<Link> {
         let peer = peer_id(&fingerprint);
         let is_answering = self.calls.lock().is_answering(peer);
+
         let mut dial = pin!(async {
             let mut link =
                 Link::dial(&self.addresses_of(address, fingerprint), fingerprint).await?;
@@ -74,20 +76,22 @@ impl Network {
             self.calls.lock().forget(peer);
             io::Result::Ok(link)
         });
+
         let dial_and_call = async {
-            let patience = sleep(SILENCE_MAX);
-            let lead = if is_answering { Duration::ZERO } else { DIAL_LEAD };
+            let answer_timeout = sleep(SILENCE_MAX);
+            let lead = if is_answering { Duration::ZERO } else { DIAL_HEAD_START };
             let early = timeout(lead, &mut dial).await;
             if !matches!(early, Ok(Ok(_))) {
                 self.calls.lock().place(peer);
             }
             let dialled = if let Ok(dialled) = early { dialled } else { dial.await };
             if dialled.is_err() && is_answering {
-                patience.await;
+                answer_timeout.await;
                 self.calls.lock().forget(peer);
             }
             dialled
         };
+
         tokio::select! {
             biased;
             link = self.answer_of(peer) => Ok(link),
@@ -95,13 +99,14 @@ impl Network {
         }
     }
 
-    /// Returns the members that `parse` knows, as of the last look.
+    /// Returns the members that `parse` knows, as of the last poll.
     pub(super) fn listed<T>(&self, parse: impl Fn(&[u8]) -> Option<T>) -> Vec<T> {
         self.members.borrow().iter().filter_map(|payload| parse(payload)).collect()
     }
 
     fn addresses_of(&self, address: &str, fingerprint: Digest) -> Vec<String> {
-        let card = self.listed(Card::parse).into_iter().rfind(|it| it.fingerprint == fingerprint);
+        let card =
+            self.listed(Card::parse).into_iter().rfind(|card| card.fingerprint == fingerprint);
         card.map_or_else(|| vec![address.to_owned()], |card| card.addresses)
     }
 

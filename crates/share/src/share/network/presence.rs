@@ -74,6 +74,7 @@ impl Presence<'_> {
 
     async fn greet(&self, socket: TcpStream) -> io::Result<()> {
         let mut link = self.network.identity.accept(socket).await?;
+
         let (call, hello) = match link.receive_frame().await? {
             Frame::CallBack(call) => (Some(call), link.receive_frame().await?),
             hello => (None, hello),
@@ -83,6 +84,7 @@ impl Presence<'_> {
         if !self.admits(digest(&secret)).await {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
+
         let Some(call) = call else { return self.hand_over(link).await };
         self.network.calls.lock().answer(call, link);
         self.network.answered.notify_waiters();
@@ -93,7 +95,7 @@ impl Presence<'_> {
         let Admission::ListedSecret(parse) = self.admission else {
             return proof == digest(&self.secret);
         };
-        // The other side can have joined since the last look.
+        // The other side can have joined since the last poll.
         let mut members = self.network.members.subscribe();
         members.wait_for(|all| all.iter().any(|member| parse(member) == Some(proof))).await.is_ok()
     }
@@ -114,16 +116,19 @@ impl Presence<'_> {
                 Card { fingerprint: identity.fingerprint, addresses: addresses.list(), calls };
             let listed = listing.set(card.payload()).await;
             let found = self.group.members().await;
+
             let error = found.as_ref().err().or_else(|| listed.as_ref().err());
             if let Some(error) = error.filter(|_| !is_failing) {
                 logging::warn!("cannot read the peers of `{}`: {error}", self.share.name);
             }
             is_failing = error.is_some();
+
             members.send_modify(|members| {
                 if let Ok(found) = found {
                     *members = found.into_iter().map(|member| member.payload).collect();
                 }
             });
+
             let interval = refresh_interval(members.borrow().len());
             sleep(interval.mul_f64(rand::random_range(0.75..1.25))).await;
         }
@@ -131,12 +136,12 @@ impl Presence<'_> {
 
     async fn answer_calls(&self) -> Infallible {
         let own = peer_id(&self.network.identity.fingerprint);
-        let mut looks = self.network.members.subscribe();
+        let mut polls = self.network.members.subscribe();
         let mut taken = BTreeSet::new();
         let mut dialling = FuturesUnordered::new();
         loop {
             tokio::select! {
-                _ = looks.changed() => {}
+                _ = polls.changed() => {}
                 Some(answered) = dialling.next() => {
                     if let Err(call) = answered {
                         taken.remove(&call);
@@ -144,6 +149,7 @@ impl Presence<'_> {
                     continue;
                 }
             }
+
             let mut listed = BTreeSet::new();
             for Card { fingerprint, addresses, calls } in self.network.listed(Card::parse) {
                 for (_, call) in calls.into_iter().filter(|(peer, _)| *peer == own) {
@@ -170,6 +176,7 @@ impl Presence<'_> {
             link.send(&Message::Hello(self.secret)).await?;
             limited(self.hand_over(link)).await
         };
+
         let Err(error) = answer.await else { return Ok(()) };
         logging::debug!(%error, "cannot dial a peer that has called");
         sleep(REDIAL_PAUSE).await;
