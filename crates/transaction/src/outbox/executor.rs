@@ -85,6 +85,7 @@ pub(super) fn execute_blocking(
         }
         statement.raw_execute()
     };
+
     let changed = execute().map_err(|error| statement_error(Some(error.to_string()), error))?;
     Ok(changed as u64)
 }
@@ -108,7 +109,10 @@ mod postgres {
             let parameters: Vec<_> = parameters.iter().map(typed).collect();
             // This takes one round trip, and works behind a connection pooler.
             self.execute_typed(statement, &parameters).await.map_err(|error| {
-                statement_error(error.as_db_error().map(|it| it.message().to_owned()), error)
+                statement_error(
+                    error.as_db_error().map(|reported| reported.message().to_owned()),
+                    error,
+                )
             })
         }
     }
@@ -180,7 +184,9 @@ mod mysql {
 
     fn convert(error: mysql_async::Error) -> Error {
         match &error {
-            mysql_async::Error::Server(it) => statement_error(Some(it.message.clone()), error),
+            mysql_async::Error::Server(reported) => {
+                statement_error(Some(reported.message.clone()), error)
+            }
             _ => statement_error(None, error),
         }
     }
@@ -219,6 +225,7 @@ mod with_sqlx {
                     if Self::DIALECT != Dialect::MySql {
                         return Ok(());
                     }
+
                     let nonce = format!("{:x}", rand::random::<u64>());
                     let query = sqlx::raw_sql(AssertSqlSafe(format!("SELECT '{nonce}'")));
                     let connection: &mut $connection = self;
@@ -240,6 +247,9 @@ mod with_sqlx {
     }
 
     fn convert(error: sqlx::Error) -> Error {
-        statement_error(error.as_database_error().map(|it| it.message().to_owned()), error)
+        statement_error(
+            error.as_database_error().map(|reported| reported.message().to_owned()),
+            error,
+        )
     }
 }

@@ -45,6 +45,7 @@ impl Inbox {
         let id = id_of(message)?;
         let parameters = [Parameter::Text(Some(&consumer)), Parameter::Text(Some(id))];
         transaction.check_in_sync().await?;
+
         Ok(self.is_new(transaction.execute(insert(E::DIALECT), &parameters).await?))
     }
 

@@ -1,16 +1,16 @@
 //! Spares an idle relay its reads, if those are slow. They pass over all rows that are refused,
 //! stuck or not vacuumed.
 //!
-//! The relay then only asks for a row above the newest that it knows, and reads everything seldom.
-//! No read starts at that mark, so a row that commits late below it is only delayed, and keeps its
-//! place in the order.
+//! The relay then only probes for a row above the newest that it knows, and seldom reads
+//! everything. No read starts at that mark, so a row that commits late below it is only delayed,
+//! and keeps its place in the order.
 
 use std::time::Duration;
 
 use althing_engine_api::{Error, clock};
 use althing_engines::outbox::{Pending, Table};
 
-/// A read is slow if it takes this much longer than the question for a new row.
+/// A read is slow if it takes this much longer than the probe for a new row.
 const SLOW: Duration = Duration::from_millis(3);
 /// The pause between two slow reads: as a multiple of that extra time, and at most.
 const PAUSE: (u32, Duration) = (200, Duration::from_secs(5));
@@ -22,7 +22,7 @@ pub(super) struct Mark {
     empty_read: Option<(Duration, Duration)>,
     /// A single slow read can be chance, so the faster of the last two counts.
     earlier_took: Duration,
-    question_took: Duration,
+    probe_took: Duration,
 }
 
 impl Mark {
@@ -45,15 +45,17 @@ impl Mark {
 
     pub(super) async fn may_skip_read(&mut self, table: &Table) -> Result<bool, Error> {
         let Some((end, took)) = self.empty_read else { return Ok(false) };
-        let extra = took.saturating_sub(self.question_took);
+        let extra = took.saturating_sub(self.probe_took);
+
         if extra < SLOW || clock::since(end) > (extra * PAUSE.0).min(PAUSE.1) {
-            // A slow question can be chance too.
-            self.question_took = self.question_took.mul_f64(0.9);
+            // A probe can be slow by chance too.
+            self.probe_took = self.probe_took.mul_f64(0.9);
             return Ok(false);
         }
+
         let start = clock::now();
         let newer = table.newest_after(self.newest).await?;
-        self.question_took = clock::since(start);
+        self.probe_took = clock::since(start);
         self.newest = newer.unwrap_or(self.newest);
         Ok(newer.is_none())
     }

@@ -132,9 +132,9 @@ impl Outbox {
     }
 
     async fn inbox_consumers(&self, queue: Option<&str>) -> Result<Vec<String>, Error> {
-        queue.map(|it| GroupName::new(it, GroupName::DEFAULT)).transpose()?;
+        queue.map(|name| GroupName::new(name, GroupName::DEFAULT)).transpose()?;
         let mut consumers = self.table.inbox_consumers().await?;
-        consumers.retain(|it| queue.is_none() || it.split('/').next() == queue);
+        consumers.retain(|consumer| queue.is_none() || consumer.split('/').next() == queue);
         Ok(consumers)
     }
 
@@ -148,11 +148,13 @@ impl Outbox {
         let name = self.table.identify().await?;
         let client = connect(self.url.clone().only_looking()).await?;
         let mut relays = client.group(&name).members().await?;
+
         for Backlog { queue, .. } in self.backlogs().await? {
             if GroupName::new(&queue, GroupName::DEFAULT).is_ok() {
                 relays.extend(client.group(&relays_of_queue(&name, &queue)).members().await?);
             }
         }
+
         let reported = relays.iter().flat_map(|relay| obstacles::decode(&relay.payload));
         Ok((!relays.is_empty()).then(|| reported.collect()))
     }
@@ -242,12 +244,15 @@ struct NewRow<'a> {
 impl<'a> NewRow<'a> {
     fn new(queue: &'a str, message: Message) -> Result<Self, Error> {
         let name = GroupName::new(queue, GroupName::DEFAULT)?;
+
         let mut batch = [message];
         // The consumer's span then continues this trace, and not the relay's.
         drop(telemetry::send_span(&name, &mut batch));
         let [mut message] = batch;
+
         message.id.take_if(|id| Message::is_generated_id(id));
         message.id.get_or_insert_with(|| format!("{:032x}", rand::random::<u128>()));
+
         // Only the relay knows the limit of the destination.
         message.validate(BATCH_BYTES_MAX)?;
         Ok(Self { queue, headers: encode_headers(&message), message })

@@ -34,7 +34,7 @@ struct Obstacle {
     /// When to try again, by [`clock::now`].
     due: Duration,
     /// The rows that it must take before it gets batches again.
-    owed: usize,
+    rows_until_batches: usize,
 }
 
 impl Obstacles {
@@ -43,7 +43,7 @@ impl Obstacles {
     }
 
     pub(super) fn due_queues(&self) -> Vec<String> {
-        let due = self.queues.iter().filter(|(_, it)| it.due <= clock::now());
+        let due = self.queues.iter().filter(|(_, obstacle)| obstacle.due <= clock::now());
         due.map(|(queue, _)| queue.clone()).collect()
     }
 
@@ -51,26 +51,34 @@ impl Obstacles {
     pub(super) fn due_in(&self) -> Duration {
         self.queues
             .values()
-            .map(|it| it.due.saturating_sub(clock::now()))
+            .map(|obstacle| obstacle.due.saturating_sub(clock::now()))
             .min()
             .unwrap_or(Duration::MAX)
     }
 
     pub(super) fn record_failure(&mut self, queue: &str, error: &Error) {
-        let new =
-            Obstacle { reason: None, failing: None, pause: PAUSE, due: Duration::ZERO, owed: 0 };
+        let new = Obstacle {
+            reason: None,
+            failing: None,
+            pause: PAUSE,
+            due: Duration::ZERO,
+            rows_until_batches: 0,
+        };
         let is_new = !self.queues.contains_key(queue);
         let obstacle = self.queues.entry(queue.to_owned()).or_insert(new);
         let previous = obstacle.reason.replace(error.message().to_owned());
-        if is_new || previous.is_some_and(|it| it != error.message()) {
+
+        if is_new || previous.is_some_and(|reason| reason != error.message()) {
             logging::warn!(queue, %error, "a queue does not take its rows; retrying");
         }
+
         obstacle.failing = Some(Failing::new("a queue does not take its rows"));
         obstacle.due = clock::now() + obstacle.pause.next_pause();
+
         match error.kind() {
             // Nothing was stored.
             ErrorKind::Unreachable => self.outage = Some(error.clone()),
-            _ => obstacle.owed = RECOVERY_ROWS,
+            _ => obstacle.rows_until_batches = RECOVERY_ROWS,
         }
     }
 
@@ -79,8 +87,8 @@ impl Obstacles {
         let Some(obstacle) = self.queues.get_mut(queue) else { return };
         (obstacle.reason, obstacle.pause) = (None, PAUSE);
         obstacle.failing = None;
-        obstacle.owed = obstacle.owed.saturating_sub(rows);
-        if rows == 0 || obstacle.owed == 0 {
+        obstacle.rows_until_batches = obstacle.rows_until_batches.saturating_sub(rows);
+        if rows == 0 || obstacle.rows_until_batches == 0 {
             logging::info!(queue, "the queue takes its rows again");
             self.queues.remove(queue);
         }
@@ -90,7 +98,8 @@ impl Obstacles {
     pub(super) fn encode(&self) -> String {
         let mut report = String::new();
         for (queue, Obstacle { reason, .. }) in &self.queues {
-            let line = reason.as_ref().map(|it| format!("{queue} {}\n", it.replace('\n', " ")));
+            let line =
+                reason.as_ref().map(|reason| format!("{queue} {}\n", reason.replace('\n', " ")));
             report.extend(line.filter(|line| report.len() + line.len() <= REPORT_BYTES_MAX));
         }
         report

@@ -37,7 +37,7 @@ const RETRY_PAUSE: Backoff = Backoff::new(Duration::from_millis(50), Duration::f
 /// The interval at which a relay looks for other relays, while it works and while it is idle.
 const SHARE_INTERVAL: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(2));
 /// The rows of one turn of a queue that has failed, and the time after which the turn ends.
-const CAREFUL_TURN: (usize, Duration) = (100, Duration::from_millis(250));
+const SINGLE_SEND_TURN: (usize, Duration) = (100, Duration::from_millis(250));
 
 /// Moves messages from an outbox to their queues. [`Outbox::relay`](super::Outbox::relay) creates
 /// it. Any number of relays can serve one outbox, and they share its keys.
@@ -118,8 +118,10 @@ impl Relay {
             mark: Mark::default(),
             failing: None,
         };
+
         let can_listen = self.source.guarantees().wakes == Wakes::Told;
         let notifications = can_listen.then(|| self.table.listen()).flatten();
+
         loop {
             // A relay that fails leaves the group, so that the others take over its keys.
             let Err(error) = self.serve(&mut progress, notifications.as_ref()).await;
@@ -143,11 +145,13 @@ impl Relay {
     ) -> Result<Infallible, Error> {
         let has_trigger = self.table.has_trigger().await?;
         let membership = self.relays.join("").lease(self.lease).await?;
+
         let mut share = self.share(&membership).await?;
         let mut shared_at = clock::now();
         let mut pause = POLL_FIRST;
         let mut report = String::new();
         let mut ahead = None;
+
         loop {
             let start = clock::now();
             let is_busy = self.relay_once(share, &mut ahead, progress).await?;
@@ -155,22 +159,27 @@ impl Relay {
             if let Some(error) = progress.obstacles.outage.take().filter(|_| share.count > 1) {
                 return Err(error);
             }
+
             progress.retry_pause.reset();
             progress.failing = None;
+
             if clock::since(shared_at) > if is_busy { SHARE_INTERVAL.0 } else { SHARE_INTERVAL.1 } {
                 let previous = std::mem::replace(&mut share, self.share(&membership).await?);
                 ahead.take_if(|_| share != previous);
                 shared_at = clock::now();
             }
+
             if progress.obstacles.encode() != report {
                 report = progress.obstacles.encode();
                 membership.set_payload(&report).await?;
             }
+
             if is_busy {
                 progress.mark.expect_rows();
                 pause = POLL_FIRST;
                 continue;
             }
+
             let is_told = has_trigger && notifications.is_some_and(Notifications::are_arriving);
             let longest =
                 self.poll.unwrap_or(if is_told { POLL_INTERVAL.1 } else { POLL_INTERVAL.0 });
@@ -203,6 +212,7 @@ impl Relay {
                 Selection::Only(queue, if skipped.is_empty() { BATCH_MESSAGES_MAX } else { 0 })
             }
         };
+
         let rows = match ahead.take() {
             Some(rows) => rows,
             None if mark.may_skip_read(&self.table).await? => Vec::new(),
@@ -214,21 +224,26 @@ impl Relay {
                     .inspect(|rows| mark.note_read(rows, start))?
             }
         };
+
         mark.note_rows(&rows);
         record_ages(&rows, queues, &skipped);
+
         let mut is_busy = !rows.is_empty();
         let is_backlog =
             rows.len() == BATCH_MESSAGES_MAX && skipped.is_empty() && self.only.is_none();
-        let sending = is_backlog.then(|| rows.iter().map(|it| it.sequence).collect());
+        let sending = is_backlog.then(|| rows.iter().map(|row| row.sequence).collect());
         // A read that fails here is repeated, and reported, with the next batch.
         let read_ahead =
             async { self.table.following(share, Selection::Except(&[]), sending?).await.ok()? };
+
         let (following, sent) = tokio::join!(read_ahead, self.send_batch(rows, obstacles));
         sent?;
         *ahead = following.filter(|rows| !rows.is_empty() && obstacles.queues().is_empty());
+
         for queue in obstacles.due_queues() {
-            let rows = self.table.oldest(share, Selection::Only(&queue, CAREFUL_TURN.0)).await?;
-            record_age(&queue, rows.first().map_or(Duration::ZERO, |it| it.age));
+            let rows =
+                self.table.oldest(share, Selection::Only(&queue, SINGLE_SEND_TURN.0)).await?;
+            record_age(&queue, rows.first().map_or(Duration::ZERO, |row| row.age));
             is_busy |= self.send_each(&queue, rows, obstacles).await?;
         }
         Ok(is_busy)
@@ -236,14 +251,15 @@ impl Relay {
 
     async fn send_batch(&self, rows: Vec<Pending>, obstacles: &mut Obstacles) -> Result<(), Error> {
         let mut relayed = Vec::new();
-        for (queue, (mut sequences, messages)) in self.sort_out(rows).await? {
+        for (queue, (mut sequences, messages)) in self.group_by_queue(rows).await? {
             if let Err(error) = Queue::new(&self.destination, &queue).send_all(messages).await {
                 obstacles.record_failure(&queue, &error);
-                sequences = error.stored().iter().map(|it| sequences[*it]).collect();
+                sequences = error.stored().iter().map(|index| sequences[*index]).collect();
             }
             record_relayed(&queue, &sequences);
             relayed.append(&mut sequences);
         }
+
         self.table.delete(&relayed).await
     }
 
@@ -256,7 +272,7 @@ impl Relay {
     }
 
     /// Sets invalid rows aside, and returns the numbers and messages of the others by queue.
-    async fn sort_out(&self, rows: Vec<Pending>) -> Result<BTreeMap<String, Batch>, Error> {
+    async fn group_by_queue(&self, rows: Vec<Pending>) -> Result<BTreeMap<String, Batch>, Error> {
         let mut batches: BTreeMap<String, Batch> = BTreeMap::new();
         for Pending { sequence, content, .. } in rows {
             match content {
@@ -283,8 +299,10 @@ impl Relay {
     ) -> Result<bool, Error> {
         let mut handled = rows.len();
         let start = clock::now();
-        let (sequences, messages) = self.sort_out(rows).await?.remove(queue).unwrap_or_default();
+        let (sequences, messages) =
+            self.group_by_queue(rows).await?.remove(queue).unwrap_or_default();
         handled -= sequences.len();
+
         let mut stored = Vec::new();
         let mut failure = None;
         for (sequence, message) in sequences.into_iter().zip(messages) {
@@ -294,12 +312,14 @@ impl Relay {
                 Err(error) => failure = Some(error),
             }
             handled += usize::from(failure.is_none());
-            if failure.is_some() || clock::since(start) > CAREFUL_TURN.1 {
+            if failure.is_some() || clock::since(start) > SINGLE_SEND_TURN.1 {
                 break;
             }
         }
+
         record_relayed(queue, &stored);
         self.table.delete(&stored).await?;
+
         if handled > 0 || failure.is_none() {
             obstacles.record_success(queue, handled);
         }
@@ -333,13 +353,18 @@ fn record_relayed(queue: &str, sequences: &[i64]) {
 /// Sets the gauges of the queues in `rows`, and resets those of the previous `queues`, unless they
 /// were `skipped`.
 fn record_ages(rows: &[Pending], queues: &mut Vec<String>, skipped: &[&str]) {
-    let previous = queues.iter().map(String::as_str).filter(|it| !skipped.contains(it));
-    let mut ages: BTreeMap<_, _> = previous.map(|it| (it, Duration::ZERO)).collect();
+    let previous = queues.iter().map(String::as_str).filter(|queue| !skipped.contains(queue));
+    let mut ages: BTreeMap<_, _> = previous.map(|queue| (queue, Duration::ZERO)).collect();
+
     for row in rows.iter().rev() {
         ages.extend(row.content.iter().map(|(queue, _)| (queue.as_str(), row.age)));
     }
     ages.iter().for_each(|(queue, age)| record_age(queue, *age));
-    *queues = ages.into_iter().filter(|it| !it.1.is_zero()).map(|it| it.0.to_owned()).collect();
+    *queues = ages
+        .into_iter()
+        .filter(|(_, age)| !age.is_zero())
+        .map(|(queue, _)| queue.to_owned())
+        .collect();
 }
 
 fn record_age(queue: &str, age: Duration) {

@@ -61,8 +61,10 @@ impl Barrier {
             let message = format!("the header `{name}` of a saga's call is missing or invalid");
             StatementError { code: None, message }
         };
-        let [transaction, branch, operation] = Self::HEADERS
-            .map(|name| header(name).filter(|it| !it.is_empty()).ok_or_else(|| invalid(name)));
+        let [transaction, branch, operation] = Self::HEADERS.map(|name| {
+            header(name).filter(|value| !value.is_empty()).ok_or_else(|| invalid(name))
+        });
+
         let transaction = transaction?;
         let branch = branch?.parse().map_err(|_| invalid(Self::HEADERS[1]))?;
         Self::new(transaction, branch, operation?)
@@ -80,11 +82,13 @@ impl Barrier {
     pub fn new(transaction: &str, branch: u64, operation: &str) -> Result<Self, StatementError> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
         let is_known = ["do", "try", "undo", "confirm", "cancel"].contains(&operation);
+
         if !is_known || transaction.len() > NAME_LENGTH_MAX || !transaction.bytes().all(is_plain) {
             let message =
                 "invalid transaction ID or operation in the coordinator's headers".to_owned();
             return Err(StatementError { code: None, message });
         }
+
         let name = format!("{transaction}/{branch}");
         Ok(Self { name, operation: operation.to_owned() })
     }
@@ -118,6 +122,7 @@ impl Barrier {
             "confirm" | "cancel" => Some(("try", false)),
             _ => None,
         };
+
         let insert = |(operation, is_new)| {
             (dialect.insert_barrier_sql(&format!("{}/{operation}", self.name)), is_new)
         };

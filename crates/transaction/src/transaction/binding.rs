@@ -33,6 +33,7 @@ impl Bindings {
         if self.attempts.lock().get(name) == Some(&true) {
             return;
         }
+
         let result = bind(log, database, &self.token).await;
         let before = self.attempts.lock().insert(name.to_owned(), result.is_ok());
         if let (Err(error), None) = (result, before) {
@@ -43,7 +44,7 @@ impl Bindings {
 
 /// Fails if the log knows another database under this name.
 pub(super) async fn check(log: &dyn DecisionLog, database: &dyn Resolver) -> Result<(), Error> {
-    if is_bound_one(log, database).await? != Some(false) {
+    if is_bound_database(log, database).await? != Some(false) {
         return Ok(());
     }
     let name = database.name();
@@ -52,8 +53,9 @@ pub(super) async fn check(log: &dyn DecisionLog, database: &dyn Resolver) -> Res
         .with_hint("check its URL; a new database needs a new name"))
 }
 
-/// Returns `None` if the name is not bound.
-async fn is_bound_one(
+/// Returns whether this is the database that the log knows under its name, or `None` if the name is
+/// not bound.
+async fn is_bound_database(
     log: &dyn DecisionLog,
     database: &dyn Resolver,
 ) -> Result<Option<bool>, Error> {
@@ -63,7 +65,7 @@ async fn is_bound_one(
 }
 
 async fn bind(log: &dyn DecisionLog, database: &dyn Resolver, token: &str) -> Result<(), Error> {
-    if is_bound_one(log, database).await?.is_some_and(|is_it| is_it || log.is_shared()) {
+    if is_bound_database(log, database).await?.is_some_and(|is_same| is_same || log.is_shared()) {
         return Ok(());
     }
     let added = database.add_lasting_marker(&marker(log, database, token)).await;
@@ -73,7 +75,7 @@ async fn bind(log: &dyn DecisionLog, database: &dyn Resolver, token: &str) -> Re
 
 fn marker(log: &dyn DecisionLog, database: &dyn Resolver, token: &str) -> String {
     // The token comes from storage, and goes into a statement.
-    let token = token.replace(|it: char| !it.is_ascii_hexdigit(), "");
+    let token = token.replace(|character: char| !character.is_ascii_hexdigit(), "");
     format!("log:{:016x}:{token}{}", log.log_id(), database.name())
 }
 

@@ -80,10 +80,12 @@ impl<C: Connection> SqlBranch<C> {
         is_read_only: bool,
     ) -> Result<Self, Error> {
         let id = BranchId { transaction, branch: number, decider: None };
-        let statements = match is_read_only {
-            true => C::DIALECT.begin_read_only_sql().to_owned(),
-            false => C::DIALECT.begin_sql(&id, database.0.is_dedicated()),
+        let statements = if is_read_only {
+            C::DIALECT.begin_read_only_sql().to_owned()
+        } else {
+            C::DIALECT.begin_sql(&id, database.0.is_dedicated())
         };
+
         let inner = &database.0;
         let begin = async || {
             if let Err(blocked) = inner.check_not_blocked().await {
@@ -99,11 +101,13 @@ impl<C: Connection> SqlBranch<C> {
             let begun = if is_sent { Ok(()) } else { branch.run(&statements).await };
             Ok::<_, Error>(begun.map(|()| branch))
         };
+
         let mut begun = begin().await?;
         if matches!(begun, Err(StatementError { code: None, .. })) {
             inner.close_idle();
             begun = begin().await?;
         }
+
         begun.map_err(|error| {
             let message = format!("cannot begin a transaction on {}: {error}", inner.name());
             let is_unreachable = error.code.is_none();
@@ -116,9 +120,10 @@ impl<C: Connection> SqlBranch<C> {
         let database = self.inner.clone();
         let response = database.overdue.limit(self.connection_or_error()?.run(statements)).await;
         let response = response.map_err(|error| C::DIALECT.strip_code_if_outcome_unknown(error));
+
         if response
             .as_ref()
-            .is_err_and(|it| it.code.is_none() || it.has_code(SQLSTATE_SESSION_RESET))
+            .is_err_and(|error| error.code.is_none() || error.has_code(SQLSTATE_SESSION_RESET))
         {
             self.discard_connection();
         }
@@ -151,10 +156,12 @@ impl<C: Connection> SqlBranch<C> {
         if let Err(error) = self.verify_in_sync_or_discard().await {
             return BranchResult::Refused(C::DIALECT.abort_error(self.inner.name(), &error));
         }
+
         let Err(error) = self.run(statements).await else {
             self.is_open = false;
             return BranchResult::Done;
         };
+
         let is_unknown = error.code.is_none();
         let error = C::DIALECT.abort_error(self.inner.name(), &error);
         if is_unknown {
@@ -166,10 +173,12 @@ impl<C: Connection> SqlBranch<C> {
 
     async fn rollback(&mut self) {
         self.is_open = false;
-        let statements = match self.is_read_only {
-            true => vec![C::DIALECT.end_read_only_sql().to_owned()],
-            false => C::DIALECT.rollback_sql(&self.id),
+        let statements = if self.is_read_only {
+            vec![C::DIALECT.end_read_only_sql().to_owned()]
+        } else {
+            C::DIALECT.rollback_sql(&self.id)
         };
+
         let mut rolled_back = self.verify_in_sync_or_discard().await;
         for statement in statements {
             // Only the last result matters: `XA END` fails if the branch has already ended.
@@ -210,6 +219,7 @@ impl<C: Connection> Participant for SqlBranch<C> {
         if self.is_read_only {
             return self.run_final_statements(C::DIALECT.end_read_only_sql()).await;
         }
+
         if !self.can_prepare() {
             self.rollback().await;
             let name = self.inner.name();
@@ -219,6 +229,7 @@ impl<C: Connection> Participant for SqlBranch<C> {
             let error = Error::new(ErrorKind::Aborted, message);
             return BranchResult::Refused(error.with_hint(C::DIALECT.cannot_prepare_hint()));
         }
+
         self.id.decider = decider;
         self.run_final_statements(&C::DIALECT.prepare_sql(&self.id, self.inner.is_dedicated()))
             .await

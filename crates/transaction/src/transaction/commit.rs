@@ -63,6 +63,7 @@ impl CommitDriver {
         let mut needs_sweep = false;
         let first = coordinator.begin();
         let mut written = self.execute_step(&mut coordinator, first, shared, &mut in_flight).await;
+
         while written.is_ok() {
             let Some(completion) = in_flight.next().await else { break };
             self.participants.insert(completion.node, completion.participant);
@@ -73,6 +74,7 @@ impl CommitDriver {
                 written = self.execute_step(&mut coordinator, step, shared, &mut in_flight).await;
             }
         }
+
         if let Err(error) = written {
             // The log may or may not hold the decision, so no branch may be finished yet.
             return CommitResult {
@@ -80,9 +82,11 @@ impl CommitDriver {
                 unreported_error: self.response.map(|response| (response, error)),
             };
         }
+
         for participant in self.participants.values_mut() {
             participant.rollback_if_open_and_release().await;
         }
+
         let rolled_back = || Error::new(ErrorKind::Aborted, "the transaction was rolled back");
         let unreported_error =
             self.response.map(|response| (response, self.first_error.unwrap_or_else(rolled_back)));
@@ -119,6 +123,7 @@ impl CommitDriver {
             }
             _ => {}
         }
+
         let mut messages = step.written();
         if is_refused {
             // The record was certainly not written, so recover as after a crash: abort.
@@ -126,6 +131,7 @@ impl CommitDriver {
             let ask = |(node, _)| coordinator.receive(node, Message::Ask).written();
             messages = messages.into_iter().flat_map(ask).collect();
         }
+
         if coordinator.decision() == Some(Decision::Commit) {
             shared.mark_committed(self.id);
             if let Some(response) = self.response.take() {
@@ -133,6 +139,7 @@ impl CommitDriver {
                 let _ = response.send(Ok(()));
             }
         }
+
         let decider = self.last_agent.and_then(|last_agent| self.participants.get(&last_agent));
         let decider = decider.map(|participant| participant.resolver().name().to_owned());
         for (to, message) in messages {
@@ -171,6 +178,7 @@ async fn execute_message(
     let id = participant.id().transaction;
     let mut error = None;
     let mut needs_sweep = false;
+
     let response = match message {
         Message::Prepare => {
             let vote = match participant.prepare(decider).await {

@@ -67,6 +67,7 @@ pub(super) async fn run_autocommitted<C: Connection>(
     if C::DIALECT != Dialect::MySql {
         return connection.run(statements).await;
     }
+
     let enable = "SET @althing_autocommit = @@autocommit, autocommit = 1";
     let response = connection.run(&format!("{enable}; {statements}")).await;
     if !matches!(response, Err(StatementError { code: None, .. })) {
@@ -233,6 +234,7 @@ mod postgres {
                     .map_or_else(|| error.to_string(), |reported| reported.message().to_owned()),
             }
         })?;
+
         let mut rows = LastResultSet::default();
         for message in response {
             if let SimpleQueryMessage::Row(row) = message {
@@ -272,6 +274,7 @@ mod mysql {
                 },
                 _ => StatementError { code: None, message: error.to_string() },
             };
+
             let mut rows = Vec::new();
             let mut results = self.query_iter(statements).await.map_err(convert)?;
             loop {

@@ -101,6 +101,7 @@ impl<C: Connection> Database<C> {
             overdue: Overdue::default(),
         };
         (inner.capabilities, inner.non_durable) = inner.create_table_and_probe().await?;
+
         if !inner.non_durable.is_empty() {
             let name = &inner.name;
             let settings = inner.non_durable.join(", ");
@@ -165,6 +166,7 @@ impl<C: Connection> DatabaseState<C> {
             let message = format!("{} cannot take part in transactions: {error}", self.name);
             Error::new(ErrorKind::Server, message).with_source(error)
         };
+
         let capabilities = match C::DIALECT {
             Dialect::Postgres => {
                 const QUERY: &str = "SELECT current_setting('max_prepared_transactions') <> '0', \
@@ -176,6 +178,7 @@ impl<C: Connection> DatabaseState<C> {
             Dialect::MySql => Capabilities { can_prepare: true, is_dedicated: false },
             Dialect::Sqlite => Capabilities::default(),
         };
+
         // A user who may not create tables can still use an existing one.
         if run_autocommitted(connection, &C::DIALECT.find_marker_sql(&[])).await.is_err() {
             let created =
@@ -193,6 +196,7 @@ impl<C: Connection> DatabaseState<C> {
                 )?;
             }
         }
+
         // Recovery needs the privilege to list prepared transactions.
         connection
             .run(C::DIALECT.list_prepared_sql())
@@ -203,6 +207,7 @@ impl<C: Connection> DatabaseState<C> {
             .await
             .map_err(failed)?
             .concat();
+
         let connection = in_flight.into_inner();
         // A dedicated session needs setup, which this one skipped because it needs the table.
         if !capabilities.is_dedicated {
@@ -232,6 +237,7 @@ impl<C: Connection> DatabaseState<C> {
                 None => break,
             }
         }
+
         let dialed = async {
             let mut in_flight = self.dial_in_sync().await?;
             let connection = in_flight.connection();
@@ -331,6 +337,7 @@ impl<C: Connection> DatabaseState<C> {
             let response = self.overdue.limit(response).await;
             let response =
                 response.map_err(|error| C::DIALECT.strip_code_if_outcome_unknown(error));
+
             match response {
                 Err(StatementError { code: None, .. }) if attempt == 0 => self.close_idle(),
                 Err(StatementError { code: None, message }) => return Err(broken(message)),
@@ -471,6 +478,7 @@ impl<C: Connection> Resolver for DatabaseState<C> {
                 if !self.prepared().await?.iter().any(|found| found.is_branch(branch)) {
                     return Ok(false);
                 }
+
                 let attempts =
                     if self.kill_owning_session(branch).await { KILL_PAUSES.len() } else { 1 };
                 for pause in KILL_PAUSES.into_iter().take(attempts) {
@@ -525,6 +533,7 @@ impl<C: Connection> Resolver for DatabaseState<C> {
                 return Ok(false);
             }
         }
+
         let count = self
             .run(&C::DIALECT.allow_writes_sql(&C::DIALECT.delete_old_markers_sql(days, &listed)))
             .await?

@@ -462,9 +462,10 @@ impl Dialect {
 /// if it is off, because other branches depend on this commit. Other values of that setting are
 /// kept.
 fn marker_expression(name: &str, is_dedicated: bool) -> String {
-    let is_same = match is_dedicated {
-        true => "current_setting('transaction_deferrable') = 'on'",
-        false => "current_setting('althing.branch', true) = 'open'",
+    let is_same = if is_dedicated {
+        "current_setting('transaction_deferrable') = 'on'"
+    } else {
+        "current_setting('althing.branch', true) = 'open'"
     };
     format!(
         "CASE WHEN {is_same} THEN CASE current_setting('synchronous_commit') WHEN 'off' \

@@ -215,6 +215,7 @@ impl Transaction {
     pub async fn commit(self) -> Result<Committed, Error> {
         let Self { id, protocol, active, participants } = self;
         let last_agent = select_last_agent(protocol, &participants);
+
         let (response, outcome) = oneshot::channel();
         let (done, completed) = oneshot::channel();
         let participants = (1..).filter_map(NodeId::new).zip(participants).collect();
@@ -225,6 +226,7 @@ impl Transaction {
             response: Some(response),
             first_error: None,
         };
+
         let commit_permit = active.manager().acquire_commit_permit().await;
         althing_spawn::task(async move {
             let CommitResult { is_complete, unreported_error } = driver.run(active.manager()).await;
@@ -236,6 +238,7 @@ impl Transaction {
             }
             let _ = done.send(is_complete);
         });
+
         match timeout(Self::COMMIT_TIMEOUT, outcome).await {
             Ok(Ok(outcome)) => outcome.map(|()| Committed { id, completed }),
             Ok(Err(_)) | Err(_) => {

@@ -80,6 +80,7 @@ impl Keys {
         if let Some(value) = self.changes.written.get(key) {
             return Ok(value.clone());
         }
+
         let (value, revision) = self.cluster.keys.get(key).await?;
         // Keeps the first revision, so that a transaction that saw two values aborts.
         self.changes.read.entry(key.to_owned()).or_insert(revision);
@@ -164,6 +165,7 @@ impl Participant for KeyspaceBranch {
             Ok(false) => self.conflict(),
             Err(error) => BranchResult::Refused(self.abort_error(&error).with_source(error)),
         };
+
         // The request may still arrive. This query fences it and returns the final outcome.
         match keys.fence_and_check_committed(&name).await {
             Ok(true) => BranchResult::Done,

@@ -109,19 +109,23 @@ impl Transactions {
             let message = format!("transaction {id} belongs to another decision log");
             return Err(Error::new(ErrorKind::Input, message));
         }
+
         if let Some(is_committed) = self.shared.lock_active().by_id.get(&id) {
             return Ok(if *is_committed { Outcome::Committed } else { Outcome::Undecided });
         }
+
         let unfinished = self.shared.log.unfinished().await?;
         if unfinished.committed.contains_key(&id) {
             return Ok(Outcome::Committed);
         }
+
         let is_active = unfinished.is_active_elsewhere(id);
         for (name, database) in &self.shared.databases {
             // A fence would abort a transaction that another manager is still working on.
-            let found = match is_active {
-                true => database.has_any_marker(&id.possible_markers()).await,
-                false => database.fence_and_check_any_committed(id).await,
+            let found = if is_active {
+                database.has_any_marker(&id.possible_markers()).await
+            } else {
+                database.fence_and_check_any_committed(id).await
             };
             let found = found.map_err(|error| {
                 let message = format!("cannot query {name} for the outcome of {id}: {error}");
@@ -131,9 +135,11 @@ impl Transactions {
                 return Ok(Outcome::Committed);
             }
         }
+
         if is_active {
             return Ok(Outcome::Undecided);
         }
+
         // The only marker can be in a database that this manager lacks.
         for name in self.shared.log.possible_databases(id).await? {
             self.shared.check_registered(&name)?;
@@ -234,6 +240,7 @@ impl TransactionsBuilder {
                 return Err(Error::new(ErrorKind::Input, message));
             }
         }
+
         let active = Arc::new(Mutex::new(ActiveTransactions::new()));
         let names = Vec::from_iter(databases.keys().map(String::as_str));
         let log = log::open(&self.log, active.clone(), &names).await?;
@@ -245,6 +252,7 @@ impl TransactionsBuilder {
                 binding::check(&*log, &**database).await?;
             }
         }
+
         let shared = Arc::new(ManagerState {
             log,
             bindings,
@@ -320,7 +328,10 @@ impl ManagerState {
 
     /// Ties the names to their databases. No branch may be in doubt.
     pub(super) async fn bind_names(&self) {
-        join_all(self.databases.values().map(|it| self.bindings.ensure(self.log(), &**it))).await;
+        join_all(
+            self.databases.values().map(|database| self.bindings.ensure(self.log(), &**database)),
+        )
+        .await;
     }
 
     /// Fails if the transaction has used another database under this name. A missing marker proves

@@ -39,6 +39,7 @@ impl Overdue {
         if self.0.load(Ordering::Relaxed) < OVERDUE_MAX {
             return Ok(());
         }
+
         let running = run(list_overdue_sql(dialect)).await?.len();
         self.0.fetch_min(running, Ordering::Relaxed);
         if running < OVERDUE_MAX {

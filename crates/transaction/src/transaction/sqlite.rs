@@ -29,6 +29,7 @@ impl Sqlite {
         let url: EngineUrl = url.parse()?;
         url.finish()?;
         let path = path_of(&url)?;
+
         let dial = move || {
             let path = path.clone();
             Box::pin(async move {
@@ -78,11 +79,13 @@ impl Connection for SqliteConnection {
         let gone = || StatementError { code: None, message: "the file was closed".to_owned() };
         // If this future is cancelled, the file is closed, which rolls back its transaction.
         let file = self.0.lock().take().ok_or_else(gone)?;
+
         let statements = statements.to_owned();
         let ran = althing_spawn::blocking_task(move || {
             let rows = run(&file, &statements);
             (file, rows)
         });
+
         let (file, rows) = ran.await.map_err(|_| gone())?;
         *self.0.lock() = Some(file);
         rows.map_err(|error| statement_error(&error))

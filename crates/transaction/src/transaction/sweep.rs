@@ -82,6 +82,7 @@ pub(super) async fn sweep(shared: &ManagerState) -> Result<SweepReport, Error> {
     let mut previous = shared.lock_last_unresolved().await;
     let mut sweep =
         Sweep { shared, unresponsive: Mutex::default(), report: SweepReport::default() };
+
     // The order of these reads matters: see the module documentation.
     let prepared = sweep.list_prepared().await;
     let mut active: BTreeSet<TransactionId> = shared.lock_active().by_id.keys().copied().collect();
@@ -91,6 +92,7 @@ pub(super) async fn sweep(shared: &ManagerState) -> Result<SweepReport, Error> {
     let is_active = |id| active.contains(&id) || unfinished.is_active_elsewhere(id);
     let mut committed = unfinished.committed.clone();
     committed.retain(|id, _| !is_active(*id));
+
     let mut orphans = Vec::new();
     for (database, found) in prepared {
         match found.branch {
@@ -108,20 +110,23 @@ pub(super) async fn sweep(shared: &ManagerState) -> Result<SweepReport, Error> {
             ),
         }
     }
+
     sweep.resolve_orphans(orphans).await;
     for id in sweep.commit_logged(&committed).await {
         shared.log().end(id);
     }
-    if sweep.report.doubts.iter().all(|it| it.kind == InDoubtReason::Foreign) {
+
+    if sweep.report.doubts.iter().all(|doubt| doubt.kind == InDoubtReason::Foreign) {
         shared.bind_names().await;
     }
+
     // Expired markers are deleted only if no branch stays in doubt, because resolving it may need
     // them. A foreign branch is ignored if it is new: the last sweep was complete and did not see
     // it.
     let is_new = |doubt: &InDoubt| {
-        let is_other = |it: &InDoubt| {
-            let is_same = it.database == doubt.database && it.branch == doubt.branch;
-            it.kind == InDoubtReason::Foreign && !is_same
+        let is_other = |earlier: &InDoubt| {
+            let is_same = earlier.database == doubt.database && earlier.branch == doubt.branch;
+            earlier.kind == InDoubtReason::Foreign && !is_same
         };
         doubt.kind == InDoubtReason::Foreign
             && previous.as_ref().is_some_and(|previous| previous.iter().all(is_other))
@@ -137,6 +142,7 @@ pub(super) async fn sweep(shared: &ManagerState) -> Result<SweepReport, Error> {
         };
         join_all(shared.databases().values().map(|database| delete_markers(&**database))).await;
     }
+
     *previous = Some(sweep.report.doubts.clone());
     metrics::record_sweep(&sweep.report);
     *shared.last_sweep_report() = sweep.report.clone();
@@ -161,10 +167,12 @@ impl Sweep<'_> {
     /// Lists the prepared transactions of all databases.
     async fn list_prepared(&mut self) -> Vec<(Arc<dyn Resolver>, Prepared)> {
         let databases = self.shared.databases().values();
-        let lists = join_all(
-            databases.clone().map(|it| self.request_unless_unresponsive(&**it, it.prepared())),
-        )
-        .await;
+        let lists =
+            join_all(databases.clone().map(|database| {
+                self.request_unless_unresponsive(&**database, database.prepared())
+            }))
+            .await;
+
         let mut all = Vec::new();
         for (database, list) in databases.zip(lists) {
             match list {
@@ -206,6 +214,7 @@ impl Sweep<'_> {
                 ((database, branch, age), done)
             }));
         }
+
         let done: Vec<_> = stream::iter(tasks).buffer_unordered(CONCURRENCY).collect().await;
         let mut unclaimed = BTreeMap::new();
         let mut claimed = BTreeSet::new();
@@ -220,6 +229,7 @@ impl Sweep<'_> {
                 Err(kind) => self.record_in_doubt(database.name(), branch.gid(), age, kind),
             }
         }
+
         unclaimed.retain(|marker, _| !claimed.contains(marker));
         for (database, branch, age) in unclaimed.into_values() {
             // The branch has finished since it was listed, or is in an unregistered database.
@@ -244,6 +254,7 @@ impl Sweep<'_> {
             .request_unless_unresponsive(database, database.decider(branch))
             .await
             .map_err(unreachable)?;
+
         let is_commit = match &decider {
             None => return Ok(None),
             Some(Decider::Log) => self.was_committed_elsewhere(branch.transaction).await,
@@ -263,6 +274,7 @@ impl Sweep<'_> {
                 is_commit
             }
         };
+
         let done = self
             .request_unless_unresponsive(database, database.finish_prepared(branch, is_commit))
             .await;
@@ -283,8 +295,9 @@ impl Sweep<'_> {
     async fn was_committed_elsewhere(&self, transaction: TransactionId) -> bool {
         let markers = transaction.possible_markers();
         let databases = self.shared.databases().values();
-        let asked = databases
-            .map(|it| self.request_unless_unresponsive(&**it, it.has_any_marker(&markers)));
+        let asked = databases.map(|database| {
+            self.request_unless_unresponsive(&**database, database.has_any_marker(&markers))
+        });
         join_all(asked).await.into_iter().any(|found| found.unwrap_or(false))
     }
 
@@ -304,6 +317,7 @@ impl Sweep<'_> {
                 }));
             }
         }
+
         let done: Vec<_> = stream::iter(tasks).buffer_unordered(CONCURRENCY).collect().await;
         let mut complete: BTreeSet<TransactionId> = committed.keys().copied().collect();
         for ((branch, database_name), done) in done {
@@ -327,6 +341,7 @@ impl Sweep<'_> {
         let unreachable = |error: StatementError| InDoubtReason::Unreachable(error.to_string());
         let database =
             self.shared.databases().get(database_name).ok_or(InDoubtReason::NoDatabase)?;
+
         if self
             .request_unless_unresponsive(&**database, database.finish_prepared(branch, true))
             .await
@@ -334,6 +349,7 @@ impl Sweep<'_> {
         {
             return Ok(true);
         }
+
         let has_committed = self
             .request_unless_unresponsive(&**database, database.has_any_marker(&[branch.marker()]))
             .await;

@@ -64,11 +64,13 @@ impl FileLog {
         let failed = |error| open_error(error, folder);
         let disk = RealDisk::open(folder).map_err(failed)?;
         let absolute = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
+
         let found = Store::identity(&disk).map_err(failed)?;
         let cluster = found.map_or_else(|| ClusterId(rand::random()), |found| found.cluster);
         let identity = Identity { cluster, node: node_id(), protocol: PROTOCOL.to_owned() };
         let opened =
             Store::open(disk, identity, Options::default(), rand::random()).map_err(failed)?;
+
         let unfinished = replay(&opened).map_err(|why| {
             let message = format!("the decision log in {} cannot be read: {why}", folder.display());
             Error::new(ErrorKind::Server, message)
@@ -82,6 +84,7 @@ impl FileLog {
             last: last.index,
             compacted: opened.recovered.begin.index,
         };
+
         let (sender, requests) = sync_channel(QUEUED_REQUESTS_MAX);
         let thread = std::thread::Builder::new()
             .name("althing-decisions".to_owned())
@@ -93,6 +96,7 @@ impl FileLog {
                 Error::new(ErrorKind::Server, "cannot start the writer thread of the decision log")
                     .with_source(error)
             })?;
+
         let log_id = cluster.0;
         let requests = Some(sender);
         let thread = Some(thread);
@@ -181,6 +185,7 @@ fn replay(
             unfinished.insert(id, databases);
         }
     }
+
     let after = opened.snapshot.unwrap_or_default().index;
     for entry in opened.recovered.entries.iter().filter(|entry| entry.id.index > after) {
         let Payload::Command(bytes) = &entry.payload else { continue };
@@ -224,6 +229,7 @@ impl LogWriter {
                 }
                 Err(RecvTimeoutError::Disconnected) => break,
             };
+
             let batch: Vec<Request> = std::iter::once(first).chain(requests.try_iter()).collect();
             let mut commits = Vec::new();
             let mut flushes = Vec::new();
@@ -234,6 +240,7 @@ impl LogWriter {
                     Request::Flush(response) => flushes.push(response),
                 }
             }
+
             if !commits.is_empty() {
                 let written = self.write(&commits, &mut ended);
                 for (_, _, response) in commits {
@@ -244,6 +251,7 @@ impl LogWriter {
                     return;
                 }
             }
+
             for response in flushes {
                 let _ = response.send(());
             }
@@ -272,6 +280,7 @@ impl LogWriter {
                 Entry { id: entry_id(self.last), payload: Payload::Command(bytes.into()) }
             })
             .collect();
+
         if entries.is_empty() {
             return Ok(());
         }
@@ -287,15 +296,18 @@ impl LogWriter {
         if self.last.since(self.compacted) < COMPACT_AFTER_RECORDS {
             return Ok(());
         }
+
         let id = entry_id(self.last);
         let mut bytes = Vec::new();
         for (id, databases) in &*lock(&self.unfinished) {
             encode_decision(*id, databases, &mut Writer(&mut bytes));
         }
+
         let members = Configuration::of([node_id()]);
         let mut snapshot = self.snapshots.write(id, &members).map_err(write_error)?;
         snapshot.write(&bytes).map_err(write_error)?;
         snapshot.finish().map_err(write_error)?;
+
         self.wal.commit(&[Record::Begin(id)]).map_err(write_error)?;
         self.wal.purge_before(id).map_err(write_error)?;
         self.snapshots.remove_older_than(id).map_err(write_error)?;

@@ -108,6 +108,7 @@ async fn write_loop<S: EntryStore>(store: Arc<S>, mut requests: mpsc::Receiver<R
                 Request::Flush(response) => flushes.push(response),
             }
         }
+
         for (run, (entries, responses)) in commits_by_run {
             let written = write_with_retries(&*store, run, &entries).await;
             for response in responses {
@@ -115,6 +116,7 @@ async fn write_loop<S: EntryStore>(store: Arc<S>, mut requests: mpsc::Receiver<R
                 let _ = response.send(written.clone());
             }
         }
+
         if !ended.is_empty() {
             // If this fails, a sweep finds the transactions finished and deletes them.
             let _ = store.delete(&ended).await;

@@ -39,14 +39,14 @@ const RENEWALS_PER_LEASE: u32 = 4;
 
 /// Stores decisions as rows of the table `althing_decisions`.
 pub(super) struct SqlLog {
-    member: Arc<Member>,
+    run_writer: Arc<RunWriter>,
     writer: BatchWriter,
     /// Reads have their own connection, so that they delay neither commits nor renewals.
     reader: Session,
 }
 
 /// Writes the run and the decisions of one manager.
-struct Member {
+struct RunWriter {
     log_id: u64,
     databases: DatabaseSet,
     statements: Statements,
@@ -69,29 +69,37 @@ impl SqlLog {
         let name = take_name(&mut url)?;
         let lease = take_lease(&mut url)?;
         let statements = Statements { is_postgres: C::DIALECT == Dialect::Postgres, name, lease };
+
         let dial = Arc::new(connector(&mut url)?);
         let session = Session::new(dial.clone());
         check_server(&session, C::DIALECT).await?;
         let log_id = find_or_create(&session, &statements).await?;
+
         let databases = DatabaseSet::new(names);
-        session.run_repeatable(&statements.register(databases, names)).await?;
-        let member = Arc::new(Member { log_id, databases, statements, session, active });
-        member.renew().await?;
+        session.run_with_retry(&statements.register(databases, names)).await?;
+
+        let run_writer = Arc::new(RunWriter { log_id, databases, statements, session, active });
+        run_writer.renew().await?;
         althing_spawn::task(renew_periodically(
-            Arc::downgrade(&member),
+            Arc::downgrade(&run_writer),
             lease / RENEWALS_PER_LEASE,
         ));
-        Ok(Self { writer: BatchWriter::spawn(member.clone()), member, reader: Session::new(dial) })
+        Ok(Self {
+            writer: BatchWriter::spawn(run_writer.clone()),
+            run_writer,
+            reader: Session::new(dial),
+        })
     }
 
     /// Returns one snapshot of the log, and the runs of other managers that have expired in it.
     async fn read(&self) -> Result<(Unfinished, Vec<u64>), Error> {
-        let Member { log_id, statements, active, .. } = &*self.member;
+        let RunWriter { log_id, statements, active, .. } = &*self.run_writer;
         let own_run = active.lock().run;
         let mut unfinished = Unfinished::default();
         let mut expired = Vec::new();
         let mut is_same_log = false;
-        for row in self.reader.run_repeatable(&statements.read()).await? {
+
+        for row in self.reader.run_with_retry(&statements.read()).await? {
             let [kind, id, content, state] = &row[..] else {
                 return Err(invalid_entry_error(&row.join(" ")));
             };
@@ -113,14 +121,14 @@ impl SqlLog {
     }
 }
 
-althing_engine_api::debug_fields!(SqlLog, member);
-althing_engine_api::debug_fields!(Member, log_id, statements);
+althing_engine_api::debug_fields!(SqlLog, run_writer);
+althing_engine_api::debug_fields!(RunWriter, log_id, statements);
 
 #[async_trait]
 #[prove_send_once]
 impl DecisionLog for SqlLog {
     fn log_id(&self) -> u64 {
-        self.member.log_id
+        self.run_writer.log_id
     }
 
     async fn commit(&self, id: TransactionId, databases: BranchDatabases) -> Result<(), Error> {
@@ -136,12 +144,12 @@ impl DecisionLog for SqlLog {
     }
 
     async fn binding(&self, name: &str) -> Result<Option<String>, Error> {
-        let select = self.member.statements.find_binding(name);
-        Ok(self.reader.run_repeatable(&select).await?.concat().pop())
+        let select = self.run_writer.statements.find_binding(name);
+        Ok(self.reader.run_with_retry(&select).await?.concat().pop())
     }
 
     async fn bind(&self, name: &str, token: &str) -> Result<(), Error> {
-        self.reader.run_repeatable(&self.member.statements.bind(name, token)).await.map(drop)
+        self.reader.run_with_retry(&self.run_writer.statements.bind(name, token)).await.map(drop)
     }
 
     async fn unfinished(&self) -> Result<Unfinished, Error> {
@@ -150,32 +158,35 @@ impl DecisionLog for SqlLog {
         if expired.is_empty() {
             return Ok(unfinished);
         }
+
         expired.truncate(FENCES_MAX);
-        self.reader.run_repeatable(&self.member.statements.fence(&expired)).await?;
+        self.reader.run_with_retry(&self.run_writer.statements.fence(&expired)).await?;
         // Those runs could commit until they were fenced.
         Ok(self.read().await?.0)
     }
 
     async fn possible_databases(&self, id: TransactionId) -> Result<Vec<String>, Error> {
-        let select = self.member.statements.databases(DatabaseSet::of_run(id.run));
-        Ok(self.reader.run_repeatable(&select).await?.concat())
+        let select = self.run_writer.statements.databases(DatabaseSet::of_run(id.run));
+        Ok(self.reader.run_with_retry(&select).await?.concat())
     }
 }
 
-impl Member {
+impl RunWriter {
     /// Renews the current run, or starts a new one if it has no row.
     async fn renew(&self) -> Result<(), Error> {
         let run = self.active.lock().run;
         let renew = self.statements.renew(run, &self.active.lock().progress(run));
-        if !self.session.run_repeatable(&renew).await?.is_empty() {
+        if !self.session.run_with_retry(&renew).await?.is_empty() {
             return Ok(());
         }
+
         // Each attempt takes a new ID, or a delayed request could revive a fenced run.
         let new_run = self.databases.new_run();
         let start = self.statements.start_run(self.log_id, new_run);
         if self.session.run(&start).await.map_err(Failure::into_error)?.is_empty() {
             return Err(replaced_error());
         }
+
         let mut active = self.active.lock();
         // If a concurrent call was first, its run may have transactions. This one expires unused.
         if active.run == run {
@@ -187,7 +198,7 @@ impl Member {
 
 #[async_trait]
 #[prove_send_once]
-impl EntryStore for Member {
+impl EntryStore for RunWriter {
     const BATCH_MAX: usize = 256;
 
     async fn write(&self, run: u64, entries: &[(String, String)]) -> Result<(), Failure> {
@@ -207,11 +218,11 @@ impl EntryStore for Member {
     }
 }
 
-async fn renew_periodically(member: Weak<Member>, interval: Duration) {
+async fn renew_periodically(run_writer: Weak<RunWriter>, interval: Duration) {
     loop {
         tokio::time::sleep(interval).await;
-        let Some(member) = member.upgrade() else { return };
-        if let Err(error) = member.renew().await {
+        let Some(run_writer) = run_writer.upgrade() else { return };
+        if let Err(error) = run_writer.renew().await {
             logging::warn!(%error, "cannot renew the lease in the decision log");
         }
     }
@@ -235,11 +246,12 @@ fn take_lease(url: &mut EngineUrl) -> Result<Duration, Error> {
 
 async fn check_server(session: &Session, dialect: Dialect) -> Result<(), Error> {
     // A MySQL replica lets a privileged user write, which would fork the log.
-    if !session.run_repeatable(dialect.find_read_only_sql()).await?.is_empty() {
+    if !session.run_with_retry(dialect.find_read_only_sql()).await?.is_empty() {
         return Err(Error::new(ErrorKind::Server, "the server of the decision log is read-only")
             .with_hint("use the URL of the primary"));
     }
-    let settings = session.run_repeatable(dialect.list_non_durable_settings_sql()).await?.concat();
+
+    let settings = session.run_with_retry(dialect.list_non_durable_settings_sql()).await?.concat();
     if !settings.is_empty() {
         logging::warn!(
             "the server of the decision log does not sync commits to disk ({}): a machine crash \

@@ -50,7 +50,8 @@ impl Session {
     }
 
     /// Tries twice, because an idle connection may be dead.
-    pub(super) async fn run_repeatable(&self, statements: &str) -> Result<Rows, Error> {
+    /// Runs statements that are safe to repeat.
+    pub(super) async fn run_with_retry(&self, statements: &str) -> Result<Rows, Error> {
         let rows = match self.run(statements).await {
             Err(Failure::Unanswered(_)) => self.run(statements).await,
             rows => rows,
@@ -71,6 +72,7 @@ async fn execute<C: Connection, F: Future<Output = Result<C, Error>>>(
             .unwrap_or_else(|_| Err(log_error(ErrorKind::Unreachable, StatementError::timed_out())))
             .map_err(Failure::NotSent)?,
     };
+
     let error = match timeout_at(request.deadline, connection.run(&request.statements)).await {
         Ok(Ok(rows)) => {
             *idle = Some(connection);
@@ -79,6 +81,7 @@ async fn execute<C: Connection, F: Future<Output = Result<C, Error>>>(
         Ok(Err(error)) => C::DIALECT.strip_code_if_outcome_unknown(error),
         Err(_) => StatementError::timed_out(),
     };
+
     // Closing rolls back the transaction that the error has left open.
     connection.abandon();
     Err(match error.code {

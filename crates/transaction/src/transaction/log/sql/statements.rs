@@ -30,9 +30,10 @@ pub(super) struct Statements {
 impl Statements {
     /// `version` makes each update a real write: MySQL skips one that changes nothing.
     pub(super) fn create_table(&self) -> String {
-        let options = match self.is_postgres {
-            true => "",
-            false => " ENGINE=InnoDB CHARACTER SET ascii COLLATE ascii_bin",
+        let options = if self.is_postgres {
+            ""
+        } else {
+            " ENGINE=InnoDB CHARACTER SET ascii COLLATE ascii_bin"
         };
         format!(
             "CREATE TABLE IF NOT EXISTS {TABLE} (log_name varchar(24), kind varchar(8), \
@@ -146,10 +147,11 @@ impl Statements {
 
     /// Inserts the rows that are missing. `rows` selects `id`, `content` and `expires_ms`.
     fn insert(&self, kind: &str, rows: &str) -> String {
-        let keep = match self.is_postgres {
-            true => "ON CONFLICT DO NOTHING".to_owned(),
+        let keep = if self.is_postgres {
+            "ON CONFLICT DO NOTHING".to_owned()
+        } else {
             // `INSERT IGNORE` would hide other errors too.
-            false => format!("ON DUPLICATE KEY UPDATE {TABLE}.kind = '{kind}'"),
+            format!("ON DUPLICATE KEY UPDATE {TABLE}.kind = '{kind}'")
         };
         format!(
             "INSERT INTO {TABLE} (log_name, kind, id, content, expires_ms) \
@@ -193,9 +195,10 @@ impl Statements {
 
     /// The server's time in milliseconds. The clocks of the managers need not agree.
     const fn now(&self) -> &'static str {
-        match self.is_postgres {
-            true => "(1000 * extract(epoch FROM clock_timestamp()))::bigint",
-            false => "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000",
+        if self.is_postgres {
+            "(1000 * extract(epoch FROM clock_timestamp()))::bigint"
+        } else {
+            "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000"
         }
     }
 }
