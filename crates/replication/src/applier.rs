@@ -19,10 +19,11 @@ use crate::runtime::{
 use crate::snapshots::{self, FrozenMachine};
 use crate::{Error, ErrorKind, StateMachine};
 
-/// That of a main thread. A command that its proposer could decode must not overflow it.
+/// The stack size of the thread, as large as that of a main thread. A command that its proposer
+/// could decode must not overflow it.
 const STACK_BYTES: usize = 8 << 20;
 
-/// `None` is that of a record other than a command.
+/// The result of applying a record. It is `None` for a record that is not a command.
 pub(crate) type Outcome<M> = Option<Result<<M as StateMachine>::Output, Refusal>>;
 
 pub(crate) struct Proposal<M: StateMachine> {
@@ -37,8 +38,8 @@ pub(crate) struct Applier<M: StateMachine> {
     batches: mpsc::Sender<Batch<M>>,
     running: Option<oneshot::Receiver<Finished<M>>>,
     leader: Option<NodeId>,
-    /// Whether something has happened since the last comparison.
-    has_news: bool,
+    /// Whether the state may have changed since the members last compared it.
+    needs_comparison: bool,
 }
 
 /// Each entry has its local proposer, if there is one.
@@ -57,8 +58,8 @@ impl<M: StateMachine> Applier<M> {
         let (batches, inbox) = mpsc::channel::<Batch<M>>();
         let own = host.clone();
         let thread = thread::Builder::new().name("althing-apply".into()).stack_size(STACK_BYTES);
-        thread.spawn(move || inbox.into_iter().try_for_each(|it| it.apply(&own)))?;
-        Ok(Self { host, batches, running: None, leader: None, has_news: false })
+        thread.spawn(move || inbox.into_iter().try_for_each(|batch| batch.apply(&own)))?;
+        Ok(Self { host, batches, running: None, leader: None, needs_comparison: false })
     }
 
     fn publish(&self, roster: Arc<Roster>) {
@@ -70,8 +71,8 @@ impl<M: StateMachine> Applier<M> {
     }
 
     fn publish_leader(&self) {
-        let name = self.leader.map(|it| self.name_of(it));
-        self.host.leader.send_if_modified(|it| std::mem::replace(it, name) != *it);
+        let name = self.leader.map(|leader| self.name_of(leader));
+        self.host.leader.send_if_modified(|leader| std::mem::replace(leader, name) != *leader);
     }
 
     fn name_of(&self, node: NodeId) -> String {
@@ -86,18 +87,21 @@ impl<M: StateMachine> Batch<M> {
         let mut responses = Vec::new();
         let applied = self.entries.iter_mut().try_for_each(|(entry, respond)| {
             let Some(proposed) = command_of(entry) else { return Ok(()) };
-            let outcome = state.apply(proposed.command).map_err(|it| (entry.id.index, it))?;
-            responses.extend(respond.take().map(|it| (it, outcome)));
+            let outcome = state.apply(proposed.command).map_err(|fault| (entry.id.index, fault))?;
+            responses.extend(respond.take().map(|respond| (respond, outcome)));
             Ok(())
         });
+
         if let Err((index, fault)) = &applied {
             let message = format!(
                 "log entry {index}: {fault}; the log is whole, so start a version that can apply it"
             );
             host.fault.get_or_init(|| Error::new(ErrorKind::Stopped, message));
         }
+
         let roster = state.roster.clone();
         drop(state);
+
         for (respond, outcome) in responses {
             // The proposer may have stopped waiting.
             let _ = respond.send(Ok(outcome));
@@ -119,7 +123,7 @@ impl<M: StateMachine> Application for Applier<M> {
     }
 
     fn restore(store: &SnapshotStore<RealDisk>, id: LogId) -> Result<Self::State, String> {
-        snapshots::restore(store, id).map(|it| Arc::new(it.into()))
+        snapshots::restore(store, id).map(|state| Arc::new(state.into()))
     }
 
     fn has_started_members(state: &Self::State) -> bool {
@@ -134,11 +138,13 @@ impl<M: StateMachine> Application for Applier<M> {
     ) -> Result<(), NodeError> {
         let with_proposer = |entry: &Entry| {
             let proposed = command_of(entry);
-            self.has_news |= !proposed.as_ref().is_some_and(|it| Record::is_verdict(it.command));
-            let own = proposed.filter(|it| it.origin == Some(self.host.replica.node));
-            (entry.clone(), own.and_then(|it| progress.proposals.take(it.proposal)))
+            self.needs_comparison |=
+                !proposed.as_ref().is_some_and(|proposed| Record::is_verdict(proposed.command));
+            let own = proposed.filter(|proposed| proposed.origin == Some(self.host.replica.node));
+            (entry.clone(), own.and_then(|proposed| progress.proposals.take(proposed.proposal)))
         };
         let entries = entries.map(with_proposer).collect();
+
         let (finished, running) = oneshot::channel();
         self.running = Some(running);
         let state = self.host.state.lock().clone();
@@ -162,7 +168,7 @@ impl<M: StateMachine> Application for Applier<M> {
         progress: &mut Progress<Outcome<M>>,
     ) -> Result<(), NodeError> {
         let (entries, roster) = finished.ok_or(NodeError::Panicked)?;
-        entries.iter().for_each(|it| progress.record(now, &it.0));
+        entries.iter().for_each(|(entry, _)| progress.record(now, entry));
         self.publish(roster);
         Ok(())
     }
@@ -187,8 +193,12 @@ impl<M: StateMachine> Application for Applier<M> {
         self.host.size_bytes.load(Ordering::Relaxed)
     }
 
-    fn on_request(&mut self, it: Proposal<M>, context: Context<'_, impl Replica, Outcome<M>>) {
-        context.proposals.park(context.now, it.id, it.payload, it.respond);
+    fn on_request(
+        &mut self,
+        proposal: Proposal<M>,
+        context: Context<'_, impl Replica, Outcome<M>>,
+    ) {
+        context.proposals.park(context.now, proposal.id, proposal.payload, proposal.respond);
     }
 
     fn standing(&self, member: NodeId) -> Standing {
@@ -201,7 +211,7 @@ impl<M: StateMachine> Application for Applier<M> {
 
     fn on_snapshot_sent(&mut self, to: NodeId, mut context: Context<'_, impl Replica, Outcome<M>>) {
         if !self.standing(to).is_copy {
-            context.propose(|it| Record::Copied(to).encode(it));
+            context.propose(|bytes| Record::Copied(to).encode(bytes));
         }
     }
 
@@ -214,13 +224,14 @@ impl<M: StateMachine> Application for Applier<M> {
         self.publish_leader();
     }
 
-    /// Supplies that entry, so that the last commands before a quiet time are checked too.
+    /// Proposes an entry for the comparison to follow, so that the last commands before a quiet
+    /// time are checked too.
     fn on_comparison_started(&mut self, mut context: Context<'_, impl Replica, Outcome<M>>) {
-        if self.has_news {
+        if self.needs_comparison {
             let empty = Record::Verdict { index: Index::ZERO, members: Vec::new() };
-            context.propose(|it| empty.encode(it));
+            context.propose(|bytes| empty.encode(bytes));
         }
-        self.has_news = false;
+        self.needs_comparison = false;
     }
 
     fn on_compared(
@@ -228,10 +239,11 @@ impl<M: StateMachine> Application for Applier<M> {
         Verdict { index, agreeing, mismatched }: Verdict,
         mut context: Context<'_, impl Replica, Outcome<M>>,
     ) {
-        for name in mismatched.iter().map(|it| self.name_of(*it)) {
+        for name in mismatched.iter().map(|node| self.name_of(*node)) {
             tracing::error!("the state of member {name} has diverged by log entry {index}");
         }
         let is_tie = agreeing.is_empty() && !mismatched.is_empty();
+
         let change = |node| {
             let standing = self.standing(node);
             // A silent copy would otherwise break the tie in favour of its source.
@@ -240,11 +252,13 @@ impl<M: StateMachine> Application for Applier<M> {
             }
             (agreeing.contains(&node) && standing != Standing::default()).then_some((node, false))
         };
+
         let members = Vec::from_iter(self.host.member_ids().into_iter().filter_map(change));
         // The proposal can be lost, and a member can have missed the comparison.
-        self.has_news |= !members.is_empty() || agreeing.len() < self.host.member_ids().len();
+        self.needs_comparison |=
+            !members.is_empty() || agreeing.len() < self.host.member_ids().len();
         if !members.is_empty() {
-            context.propose(|it| Record::Verdict { index, members }.encode(it));
+            context.propose(|bytes| Record::Verdict { index, members }.encode(bytes));
         }
     }
 }

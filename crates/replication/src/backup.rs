@@ -38,6 +38,7 @@ impl<M: StateMachine> Replicated<M> {
         let state = self.node.host.state.lock().clone();
         let state = state.read_owned().await;
         self.node.host.fault.get().cloned().map_or(Ok(()), Err)?;
+
         let file = file.as_ref().to_owned();
         let written = althing_spawn::blocking_task(move || write_backup(state, &file)).await;
         written.map_err(|error| Error::new(ErrorKind::Storage, error))?
@@ -85,16 +86,18 @@ fn replay<M: StateMachine>(folder: &Path) -> Result<(State<M>, LogId), String> {
     let opened = opened.ok_or("it is not the folder of a node")?;
     let loaded = opened.snapshot.map(|id| snapshots::restore::<M>(&opened.snapshots, id));
     let mut state = loaded.transpose()?.unwrap_or_default();
+
     let begin = opened.snapshot.unwrap_or_default();
     let mut last = begin;
-    for entry in opened.recovered.entries.iter().filter(|it| it.id.index > begin.index) {
+    for entry in opened.recovered.entries.iter().filter(|entry| entry.id.index > begin.index) {
         last = entry.id;
         if let Some(proposed) = command_of(entry) {
             state
                 .apply(proposed.command)
-                .map_err(|it| format!("log entry {}: {it}", last.index))?;
+                .map_err(|fault| format!("log entry {}: {fault}", last.index))?;
         }
     }
+
     Ok((state, last))
 }
 
@@ -111,9 +114,11 @@ fn write<M: StateMachine>(state: OwnedRwLockReadGuard<State<M>>, path: &Path) ->
     let path = absolute(path)?;
     let folder = path.parent().unwrap_or(&path);
     let file = NamedTempFile::new_in(folder)?;
+
     let mut writer = BufWriter::new(Crc32cWriter::new(&file));
     state.save_header(&Roster::default(), &mut writer)?;
-    with_machine(state, |it| it.save(&mut writer))?;
+    with_machine(state, |machine| machine.save(&mut writer))?;
+
     let checksum = writer.into_inner()?.crc32c();
     file.as_file().write_all(&checksum.to_le_bytes())?;
     file.as_file().sync_all()?;
@@ -126,11 +131,13 @@ fn restore<M: StateMachine>(settings: &Settings, path: &Path) -> Result<(), Rest
     let mut stored = [0; 4];
     let length = file.metadata()?.len().saturating_sub(stored.len() as u64);
     let content = || (&file).rewind().map(|()| BufReader::new((&file).take(length)));
+
     let mut summed = Crc32cReader::new(content()?);
     io::copy(&mut summed, &mut io::sink())?;
     if (&file).read_exact(&mut stored).is_err() || stored != summed.crc32c().to_le_bytes() {
         return Err(io::Error::other("it is damaged, or no backup").into());
     }
+
     State::<M>::load(&mut content()?)?;
     create_folder(settings, length << 32 | u64::from(summed.crc32c()), Index(1), |sink| {
         let mut reader = content()?;

@@ -11,6 +11,7 @@ use crate::runtime::tls::{
 use crate::runtime::{MemberAddress, Settings};
 use crate::{Consensus, Error};
 
+/// The assumed size of a log entry, to turn a number of entries into bytes.
 const SMALL_ENTRY_BYTES: u64 = 128;
 
 /// The folder, the members and the protocol of a node. A mistake is reported when it is opened.
@@ -43,7 +44,7 @@ impl Config {
                 request_timeout: Duration::from_secs(10),
                 ..Settings::new(name, folder, Vec::new())
             },
-            members: members.into_iter().map(|it| it.as_ref().to_owned()).collect(),
+            members: members.into_iter().map(|member| member.as_ref().to_owned()).collect(),
             joins: false,
             peer_names: AllowedNames::All,
             listen: None,
@@ -141,13 +142,15 @@ impl Config {
             None if self.peer_names == AllowedNames::All => return Ok(None),
             None => return Err(Error::input("`tls_peers` needs `tls`")),
         };
+
         let policy = TlsPolicy::default();
-        let refusal = PemFiles::read(files, &policy).and_then(|it| it.peer_refusal(address));
+        let refusal = PemFiles::read(files, &policy).and_then(|pem| pem.peer_refusal(address));
         // The node could still dial its peers, so the mistake would show only on a second one.
         if let Some(error) = refusal.map_err(Error::of_node)? {
             let why = explain(&error);
             return Err(Error::input(format!("peers refuse the certificate of {address}: {why}")));
         }
+
         let tls = ReloadingTls::with_policy(files.clone(), &policy, self.peer_names.clone());
         tls.map(Some).map_err(Error::of_node)
     }
@@ -158,26 +161,30 @@ impl Config {
         let times = [given.election_timeout, given.request_timeout, given.corrupt_check_time];
         if !times
             .iter()
-            .all(|it| (Duration::from_millis(10)..=Duration::from_hours(8760)).contains(it))
+            .all(|time| (Duration::from_millis(10)..=Duration::from_hours(8760)).contains(time))
         {
             return Err(Error::input("a timeout or an interval must be from 10 ms to a year"));
         }
+
         // Frequent snapshots ask for a short log.
         let between = given.snapshot_entries.saturating_mul(SMALL_ENTRY_BYTES);
         given.keep_bytes = between.min(given.keep_bytes as u64) as usize;
-        given.members = self.members.iter().map(|it| parse_member(it)).collect::<Result<_, _>>()?;
+        given.members =
+            self.members.iter().map(|member| parse_member(member)).collect::<Result<_, _>>()?;
         given.validate().map_err(Error::of_node)?;
         given.advertise_peer = given.own_addresses()[0].clone();
+
         let mut settings = given.clone();
         if settings.load_initial().map_err(Error::of_node)? {
             return with_addresses_of(&given, settings);
         }
+
         if self.joins {
             settings.join = settings
                 .members
                 .drain(..)
-                .filter(|it| it.name != given.name)
-                .map(|it| it.peer)
+                .filter(|member| member.name != given.name)
+                .map(|member| member.peer)
                 .collect();
             if settings.join.is_empty() {
                 return Err(Error::input("joining needs another member in the list"));
@@ -196,7 +203,7 @@ pub(crate) fn check_address(address: &str) -> Result<(), Error> {
 
 fn parse_member(text: &str) -> Result<MemberAddress, Error> {
     let parts = text.split_once('=').map(|(name, address)| (name.trim(), address.trim()));
-    let parts = parts.filter(|it| (1..=MemberInfo::STRING_SIZE_MAX).contains(&it.0.len()));
+    let parts = parts.filter(|(name, _)| (1..=MemberInfo::STRING_SIZE_MAX).contains(&name.len()));
     let (name, peer) =
         parts.ok_or_else(|| Error::input(format!("the member {text:?} is not NAME=HOST:PORT")))?;
     check_address(peer)?;
@@ -214,8 +221,9 @@ fn with_addresses_of(given: &Settings, mut recorded: Settings) -> Result<Setting
             "the folder {folder} belongs to the member {name:?} with the protocol {consensus}"
         )));
     }
+
     for member in &mut recorded.members {
-        if let Some(listed) = given.members.iter().find(|it| it.name == member.name) {
+        if let Some(listed) = given.members.iter().find(|listed| listed.name == member.name) {
             member.clone_from(listed);
         }
     }

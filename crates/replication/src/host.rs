@@ -23,7 +23,7 @@ pub(crate) struct MachineHost<M> {
     pub(crate) replica: ReplicaState,
     /// A snapshot replaces the lock too, so the driver never waits for it.
     pub(crate) state: Mutex<SharedState<M>>,
-    /// That of the state, for those who must not wait for its lock.
+    /// A copy of the state's roster, for threads that must not wait for the state's lock.
     pub(crate) roster: Mutex<Arc<Roster>>,
     /// Set under the state's lock when a command has failed, and may have left half of its change.
     pub(crate) fault: OnceLock<Error>,
@@ -62,7 +62,7 @@ impl<M> MachineHost<M> {
     }
 
     pub(crate) fn member_ids(&self) -> Vec<NodeId> {
-        self.replica.membership().committed.members().map(|it| it.0).collect()
+        self.replica.membership().committed.members().map(|(node, _)| node).collect()
     }
 
     pub(crate) fn diverged_by(&self, node: NodeId) -> Option<u64> {
@@ -102,6 +102,7 @@ impl<M> fmt::Debug for MachineHost<M> {
     }
 }
 
+/// Returns the roster of a state that no other thread has yet.
 pub(crate) fn roster_of_new<M>(state: &SharedState<M>) -> Arc<Roster> {
     state.try_read().expect("nobody else has it yet").roster.clone()
 }

@@ -63,8 +63,8 @@ impl<M: StateMachine> Replicated<M> {
             applied: handle.applied().0,
             unreachable: members
                 .iter()
-                .filter(|it| is_cut(it.id))
-                .map(|it| it.name.clone())
+                .filter(|member| is_cut(member.id))
+                .map(|member| member.name.clone())
                 .collect(),
             members,
             snapshot_error: self.node.host.snapshot_error.lock().clone(),
@@ -89,10 +89,11 @@ impl<M: StateMachine> Replicated<M> {
             .members()
             .await?
             .iter()
-            .any(|it| it.address == address && !it.is_voter && it.version.is_none())
+            .any(|member| member.address == address && !member.is_voter && member.version.is_none())
         {
             return Ok(());
         }
+
         let peer_urls = vec![self.node.settings.peer_url(address)];
         let member = NewMember { peer_urls, is_learner: false, is_witness: false };
         self.changed(self.node.handle.add_member(member).await.map(drop)).await
@@ -123,10 +124,12 @@ impl<M: StateMachine> Replicated<M> {
     /// No majority responds.
     pub async fn trust_local_state(&self) -> Result<(), Error> {
         let members = self.members().await?;
-        if self.check_sound().is_ok() {
+        if self.check_not_diverged().is_ok() {
             return Ok(());
         }
-        let members = members.iter().map(|it| (it.id, it.id != self.node.handle.node)).collect();
+
+        let members =
+            members.iter().map(|member| (member.id, member.id != self.node.handle.node)).collect();
         let index = self.node.handle.applied();
         match self.node.propose(&Record::Verdict { index, members }).await {
             Ok(_) => self.catch_up().await,
@@ -134,9 +137,11 @@ impl<M: StateMachine> Replicated<M> {
         }
     }
 
-    pub(crate) fn check_sound(&self) -> Result<(), Error> {
+    /// Fails if this node's state has diverged.
+    pub(crate) fn check_not_diverged(&self) -> Result<(), Error> {
         let Some(index) = self.node.host.diverged_by(self.node.handle.node) else { return Ok(()) };
-        let names = self.names_where(|it| it.diverged_by.is_some());
+
+        let names = self.names_where(|member| member.diverged_by.is_some());
         let message = format!(
             "the state of {names} has diverged by log entry {index}; make `apply` deterministic, \
              raise `VERSION` with each change of the state's fields, and replace the member, or \
@@ -147,11 +152,14 @@ impl<M: StateMachine> Replicated<M> {
 
     pub(crate) async fn check_version(&self, needed: u32) -> Result<(), Error> {
         let host = &self.node.host;
-        if needed == 0 || host.member_ids().iter().all(|it| host.version_of(*it) >= Some(needed)) {
+        if needed == 0
+            || host.member_ids().iter().all(|node| host.version_of(*node) >= Some(needed))
+        {
             return Ok(());
         }
+
         self.catch_up().await?;
-        let names = self.names_where(|it| it.version < Some(needed));
+        let names = self.names_where(|member| member.version < Some(needed));
         if names.is_empty() {
             return Ok(());
         }
@@ -160,7 +168,7 @@ impl<M: StateMachine> Replicated<M> {
     }
 
     fn names_where(&self, is_meant: impl Fn(&Member) -> bool) -> String {
-        Vec::from_iter(self.known_members().into_iter().filter(is_meant).map(|it| it.name))
+        Vec::from_iter(self.known_members().into_iter().filter(is_meant).map(|member| member.name))
             .join(", ")
     }
 
@@ -174,6 +182,7 @@ impl<M: StateMachine> Replicated<M> {
             diverged_by: self.node.host.diverged_by(id),
             id,
         };
+
         let mut members = Vec::from_iter(self.node.handle.members().into_iter().map(member));
         members.sort_by(|one, other| one.name.cmp(&other.name));
         members
@@ -181,7 +190,7 @@ impl<M: StateMachine> Replicated<M> {
 
     async fn find(&self, member: &str) -> Result<NodeId, Error> {
         let mut found = self.members().await?;
-        found.retain(|it| it.name == member || it.address == member);
+        found.retain(|known| known.name == member || known.address == member);
         match &found[..] {
             [only] => Ok(only.id),
             [] => Err(Error::input(format!("no member has the name or address {member:?}"))),

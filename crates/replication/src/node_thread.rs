@@ -40,6 +40,7 @@ pub(crate) async fn start<M: StateMachine>(
     let (ready, node) = oneshot::channel();
     let ended = Ended::default();
     let end = ended.clone();
+
     let run = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(Error::of_node)?;
@@ -48,8 +49,10 @@ pub(crate) async fn start<M: StateMachine>(
             runtime.block_on(runtime.spawn(althing_spawn::boxed(run(config, stop, ready))));
         outcome.map_err(|error| Error::new(ErrorKind::Stopped, error))?
     };
+
     let thread = thread::Builder::new().name("althing-node".into());
     thread.spawn(move || end.set(run())).map_err(Error::of_node)?;
+
     match node.await {
         Ok(node) => Ok((node, ended)),
         Err(_) => Err(cause_of_stop(&ended).await),
@@ -70,6 +73,7 @@ async fn run<M: StateMachine>(
         recovered = recover(config) => recovered?,
         _ = stop.changed() => return Ok(()),
     };
+
     let host = node.host.clone();
     let committed = runtime.recovered.committed;
     althing_spawn::task(async move {
@@ -79,6 +83,7 @@ async fn run<M: StateMachine>(
         node.record_start().await;
         node.resign_while_diverged().await;
     });
+
     let stopping = runtime.run(async { _ = stop.changed().await }).await;
     host.leader.send_replace(None);
     let outcome = stopping.map_err(Error::of_node)?.join().await;
@@ -96,11 +101,14 @@ async fn recover<M: StateMachine>(
         althing_spawn::task(tls.clone().reload_periodically(drop));
     }
     let transport = Arc::new(Transport::new(tls, PlainText::Never));
-    let disk = RealDisk::open(&settings.data).map_err(|it| Error::of_node(NodeError::Open(it)))?;
+
+    let disk =
+        RealDisk::open(&settings.data).map_err(|error| Error::of_node(NodeError::Open(error)))?;
     let address = config.listen.as_ref().unwrap_or(&settings.advertise_peer);
     let socket = TcpListener::bind(address)
         .map_err(|error| Error::input(format!("cannot listen on {address}: {error}")))?;
     let sockets = vec![socket.into()];
+
     let identity = match recover_identity(&settings, &disk).map_err(Error::of_node)? {
         Some(identity) => identity,
         None => {
@@ -112,16 +120,19 @@ async fn recover<M: StateMachine>(
             asked.await.map_err(late)?.map_err(Error::of_node)?
         }
     };
+
     if !settings.join.is_empty() && identity.node == settings.node_id(&settings.name) {
         return Err(Error::input(
             "this member is a founder of the cluster; open it without `join`",
         ));
     }
+
     let (recovered, state) =
         RecoveredNode::recover::<Applier<M>>(&settings, disk, identity).map_err(Error::of_node)?;
     let replica = ReplicaState::new(identity, settings.initial_members(), settings.request_timeout);
     let host = Arc::new(MachineHost::new(replica, state));
     let application = Applier::start(host.clone()).map_err(Error::of_node)?;
+
     let (handle, common) = Handle::new(host.clone());
     let (proposals, own) = RequestSender::new();
     let node = Arc::new(Node {
@@ -132,6 +143,7 @@ async fn recover<M: StateMachine>(
         id_retention: config.id_retention,
         proposals,
     });
+
     let requests = Requests { common, own };
     Ok((node, Runtime { settings, sockets, transport, recovered, handle, requests, application }))
 }
@@ -141,7 +153,8 @@ impl<M: StateMachine> Node<M> {
         let start = Instant::now();
         loop {
             let id = self.handle.next_proposal_id();
-            let payload = ProposedCommand::encode(self.handle.node, id, |it| record.encode(it));
+            let payload =
+                ProposedCommand::encode(self.handle.node, id, |bytes| record.encode(bytes));
             match self.proposals.call(|respond| Proposal { id, payload, respond }).await {
                 // A leader refuses proposals while it hands over.
                 Err(RequestError::NoLeader) if start.elapsed() < self.settings.request_timeout => {
@@ -160,16 +173,20 @@ impl<M: StateMachine> Node<M> {
         }
     }
 
-    /// A diverged leader sends no snapshots, which others may need.
+    /// Hands the leadership over while this node has diverged. It sends no snapshots then, which
+    /// others may need.
     async fn resign_while_diverged(&self) {
-        let is_sound = |node| self.host.diverged_by(node).is_none();
+        let is_undiverged = |node| self.host.diverged_by(node).is_none();
         loop {
             sleep(5 * self.settings.election_timeout).await;
+
             let peers = self.handle.metrics().peers.all().into_iter();
-            let mut connected = peers.filter(|it| it.1.connections.get() > 0).map(|it| it.0);
+            let mut connected =
+                peers.filter(|(_, traffic)| traffic.connections.get() > 0).map(|(node, _)| node);
             let members = self.handle.membership().committed;
-            if !is_sound(self.handle.node)
-                && let Some(to) = connected.find(|it| is_sound(*it) && !members.is_learner(*it))
+            if !is_undiverged(self.handle.node)
+                && let Some(to) =
+                    connected.find(|node| is_undiverged(*node) && !members.is_learner(*node))
             {
                 // Only a leader can, and the next round tries again.
                 let _ = self.handle.transfer_leadership(to).await;

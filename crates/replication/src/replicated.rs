@@ -12,7 +12,7 @@ use crate::runtime::RequestError;
 use crate::runtime::tls::unix_seconds;
 use crate::{Config, Error, ErrorKind, StateMachine};
 
-/// It leaves room for the ID and the origin.
+/// Maximum size of an encoded command. It leaves room in the entry for the ID and the origin.
 const COMMAND_BYTES_MAX: usize = Entry::PAYLOAD_SIZE_MAX - 1024;
 
 /// One node of a replicated machine. Any node takes any call.
@@ -80,7 +80,7 @@ impl<M: StateMachine> Replicated<M> {
             drop(state);
             return Err(cause_of_stop(&self.ended).await);
         }
-        self.check_sound()?;
+        self.check_not_diverged()?;
         Ok(read(&state.machine))
     }
 
@@ -131,13 +131,15 @@ impl<M: StateMachine> Replicated<M> {
     }
 
     async fn submit(&self, id: Option<&str>, command: &M::Command) -> Result<M::Output, Error> {
-        self.check_sound()?;
+        self.check_not_diverged()?;
         self.check_version(M::needs_version(command)).await?;
+
         let (bytes, fingerprint) = encode(command)
             .map_err(|error| Error::input(format!("cannot store the command: {error}")))?;
         if bytes.len() > COMMAND_BYTES_MAX {
             return Err(Error::input("the command exceeds 16 MiB; split it"));
         }
+
         let ticket = id.map(|id| {
             let time = unix_seconds();
             let expiry = time.saturating_add(self.node.id_retention.as_secs());

@@ -15,7 +15,7 @@ use crate::host::MachineHost;
 use crate::runtime::pace::Pace;
 use crate::runtime::{Frozen, Sink};
 
-/// Commands wait until it is dropped.
+/// A view of the machine for a snapshot or a hash. Commands wait until it is dropped.
 pub(crate) struct FrozenMachine<M> {
     pub(crate) state: OwnedRwLockReadGuard<State<M>>,
     pub(crate) host: Arc<MachineHost<M>>,
@@ -35,7 +35,7 @@ impl<M: StateMachine> Frozen for FrozenMachine<M> {
         pace.hurry();
         let mut writer = BufWriter::new(SinkWriter { sink, bytes: 0, has_failed: false });
         self.state.save_header(&self.state.roster, &mut writer)?;
-        with_machine(self.state, |it| it.save(&mut writer))?;
+        with_machine(self.state, |machine| machine.save(&mut writer))?;
         writer.flush()?;
         self.host.size_bytes.store(writer.get_ref().bytes, Ordering::Relaxed);
         Ok(())
@@ -43,7 +43,10 @@ impl<M: StateMachine> Frozen for FrozenMachine<M> {
 
     fn hash(self: Box<Self>) -> Option<u64> {
         let members = self.host.member_ids().into_iter();
-        if members.filter_map(|it| self.state.roster.version(it)).any(|it| it != M::VERSION) {
+        if members
+            .filter_map(|node| self.state.roster.version(node))
+            .any(|version| version != M::VERSION)
+        {
             return None;
         }
         let digest = with_machine(self.state, M::digest);

@@ -125,7 +125,8 @@ pub trait Frozen: Send {
 /// Takes the bytes of a snapshot.
 pub type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
 
-/// The doubts about a member's state. Only those with the least have a say in a comparison.
+/// How far a member's state can be trusted. Only the members with the best standing vote in a
+/// comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Standing {
     /// Such a member sends no snapshot.

@@ -85,10 +85,12 @@ impl IdentityTracker {
                 }
                 record.forget_removed(&view.committed);
             });
+
             let mut record = changes.borrow_and_update().clone();
             if let Some(identity) = view.committed.identity() {
                 record.commit(identity);
             }
+
             if view.current.identity().is_some() && saved.as_ref() != Some(&record) {
                 if let Err(error) = self.save(record.clone()).await {
                     tracing::warn!("cannot save the cluster identity: {error}");
@@ -117,7 +119,7 @@ impl IdentityTracker {
     }
 }
 
-/// Explains why this node and a peer are strangers.
+/// Returns the error text for a peer with another cluster identity.
 pub(crate) fn mismatch(ours: Introduction, theirs: Introduction) -> String {
     let show = |side: Introduction| {
         side.identity().map_or_else(|| "none".to_owned(), |identity| identity.to_string())

@@ -59,6 +59,7 @@ impl ConnectionLimiter {
                 state.eviction.notify_one();
             }
         }
+
         let state = Arc::new(SlotState {
             last_active: AtomicU64::new(now),
             has_sent_request: AtomicBool::new(false),

@@ -69,18 +69,20 @@ impl CorruptionCheck {
         let best = members.values().min().copied().unwrap_or_default();
         let without = |is_left_out: &dyn Fn(Standing) -> bool| {
             let mut rest = Self { hashes: self.hashes.clone(), ..*self };
-            for (node, _) in members.iter().filter(|it| is_left_out(*it.1)) {
+            for (node, _) in members.iter().filter(|(_, standing)| is_left_out(**standing)) {
                 rest.members = rest.members.saturating_sub(1);
                 rest.hashes.remove(node);
             }
             rest
         };
-        let majority = without(&|it| it > best).majority_hash();
-        let agreeing = self.hashes.iter().filter(|it| majority.is_some() && *it.1 == majority);
+
+        let majority = without(&|standing| standing > best).majority_hash();
+        let agreeing =
+            self.hashes.iter().filter(|(_, hash)| majority.is_some() && **hash == majority);
         Verdict {
             index: self.index,
-            agreeing: agreeing.map(|it| *it.0).collect(),
-            mismatched: without(&|it| it.has_diverged != best.has_diverged)
+            agreeing: agreeing.map(|(node, _)| *node).collect(),
+            mismatched: without(&|standing| standing.has_diverged != best.has_diverged)
                 .differing_from(majority),
         }
     }
@@ -88,7 +90,8 @@ impl CorruptionCheck {
     /// Returns the hash that more than half of all members reported.
     fn majority_hash(&self) -> Option<u64> {
         let mut reported = self.hashes.values().flatten();
-        let count = |hash: &u64| self.hashes.values().flatten().filter(|it| *it == hash).count();
+        let count =
+            |hash: &u64| self.hashes.values().flatten().filter(|other| *other == hash).count();
         reported.find(|hash| count(hash) * 2 > self.members).copied()
     }
 

@@ -126,6 +126,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         let run = config.first_request_id as u32;
         let members = config.replica.status().configuration;
         let snapshot_turns = SnapshotTurns::new(config.shared.node, run, &members);
+
         Self {
             replica: config.replica,
             clock: config.clock,
@@ -186,6 +187,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
             if timer.is_elapsed() || wake_at < timer.deadline() {
                 timer.as_mut().reset(wake_at);
             }
+
             tokio::select! {
                 biased;
                 Some(finished) = self.application.finished() => self.on_finished(finished)?,
@@ -195,6 +197,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
                 Some(request) = inboxes.requests.common.recv() => self.on_request(request),
                 () = &mut timer => {}
             }
+
             loop {
                 self.drain_inboxes(&mut inboxes)?;
                 self.step()?;
@@ -243,7 +246,9 @@ impl<R: Replica, A: Application> Driver<R, A> {
                 self.replica.receive(now, from, message)
             }
             PeerEvent::Message(PeerMessage::Application(message)) => {
-                self.call(now, |it, context| it.on_message(from, &message, context));
+                self.call(now, |application, context| {
+                    application.on_message(from, &message, context)
+                });
             }
             PeerEvent::Message(PeerMessage::Members(message)) => {
                 self.on_member_message(now, from, message)
@@ -274,7 +279,9 @@ impl<R: Replica, A: Application> Driver<R, A> {
     }
 
     fn on_own_request(&mut self, request: A::Request) {
-        self.call(self.clock.now(), |it, context| it.on_request(request, context));
+        self.call(self.clock.now(), |application, context| {
+            application.on_request(request, context)
+        });
     }
 
     fn on_request(&mut self, request: Request) {
@@ -329,19 +336,21 @@ impl<R: Replica, A: Application> Driver<R, A> {
         // not older than its request.
         let now = self.clock.now();
         self.application.on_wake(now, now.max(self.wake_at).since(self.wake_at));
+
         if now >= self.periodic_tasks_at {
             self.run_periodic_tasks(now);
         }
         if now >= self.replica.wake_at() {
             self.replica.tick(now);
         }
+
         loop {
             // Apply first, because a new leader's no-op entry can show that proposals must be
             // resubmitted.
             self.apply_committed_batch(now)?;
             let replica = &mut self.replica;
             self.progress.proposals.submit_parked(|id, payload| replica.propose(now, id, payload));
-            self.call(now, |it, context| it.propose_due(context));
+            self.call(now, |application, context| application.propose_due(context));
             self.propose_turn_message(now);
             if let Some(id) = self.reads.start_attempt(now, self.leader.is_some()) {
                 self.replica.read(now, id);
@@ -350,12 +359,14 @@ impl<R: Replica, A: Application> Driver<R, A> {
                 break;
             }
         }
+
         while let Some((to, message)) = self.outbox.pop() {
             self.peers.push_consensus(to, &message);
         }
         self.peers.flush();
         self.save_snapshot_if_due(now)?;
         self.shared.metrics().proposals_pending.set(self.progress.proposals.len() as i64);
+
         let status = self.replica.status();
         self.shared.published.publish(&status, self.progress.applied.index);
         self.peers.record_positions(&status);
@@ -398,7 +409,9 @@ impl<R: Replica, A: Application> Driver<R, A> {
             }
             Output::LoadChunk { to, snapshot, offset, header_only } => {
                 if offset == 0 {
-                    self.call(self.clock.now(), |it, context| it.on_snapshot_sent(to, context));
+                    self.call(self.clock.now(), |application, context| {
+                        application.on_snapshot_sent(to, context)
+                    });
                 }
                 self.snapshot_download_until = self.clock.now() + DOWNLOAD_IDLE_TIMEOUT;
                 self.send_snapshot_job(SnapshotJob::Load {
@@ -451,6 +464,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         if !self.probes.is_due(now) {
             return;
         }
+
         let status = self.replica.status();
         let held = status.durable.min(status.commit);
         let position = LogPosition { held, last: status.last.index };
@@ -463,6 +477,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
 
     fn run_periodic_tasks(&mut self, now: Time) {
         self.periodic_tasks_at = now + PERIODIC_TASK_INTERVAL;
+
         let unknown = self.progress.proposals.expire(now - self.timeout_extension());
         self.reads.expire_and_retry(now, self.timeout_extension());
         self.member_requests.expire(now);

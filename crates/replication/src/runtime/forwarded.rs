@@ -40,6 +40,7 @@ impl<A> ForwardedRequests<A> {
             let _ = respond.send(Err(RequestError::Overloaded));
             return None;
         }
+
         self.last_id = self.last_id.wrapping_add(1);
         self.pending.insert(self.last_id, respond);
         self.deadlines.push_back((now + self.timeout, self.last_id));

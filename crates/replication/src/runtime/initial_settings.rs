@@ -28,6 +28,7 @@ impl Settings {
         if !has_data(&self.data) || !path.exists() {
             return Ok(false);
         }
+
         let record = serde_json::from_slice(&fs::read(path)?).ok();
         let loaded = record.and_then(|record| self.with_record(&record));
         *self = loaded.ok_or_else(|| io::Error::other(format!("{FILE} is damaged")))?;
@@ -36,7 +37,8 @@ impl Settings {
 
     /// Writes the record atomically, unless it is up to date. The caller holds the folder's lock.
     pub fn save_initial(&self) -> io::Result<()> {
-        let members = self.members.iter().map(|it| json!({ "name": it.name, "peer": it.peer }));
+        let members =
+            self.members.iter().map(|member| json!({ "name": member.name, "peer": member.peer }));
         let record = json!({
             "name": self.name,
             "members": members.collect::<Vec<_>>(),
@@ -45,11 +47,13 @@ impl Settings {
             "consensus": self.consensus.to_string(),
             "write_quorum": self.write_quorum.map_or(0, NonZero::get),
         });
+
         let path = self.data.join(FILE);
         let text = format!("{record}\n");
         if fs::read_to_string(&path).is_ok_and(|stored| stored == text) {
             return Ok(());
         }
+
         let partial = self.data.join(PARTIAL_FILE);
         let mut file = File::create(&partial)?;
         file.write_all(text.as_bytes())?;
@@ -60,8 +64,9 @@ impl Settings {
 
     fn with_record(&self, record: &Value) -> Option<Self> {
         let text = |value: &Value| value.as_str().map(str::to_owned);
-        let member =
-            |it: &Value| Some(MemberAddress { name: text(&it["name"])?, peer: text(&it["peer"])? });
+        let member = |member: &Value| {
+            Some(MemberAddress { name: text(&member["name"])?, peer: text(&member["peer"])? })
+        };
         Some(Self {
             name: text(&record["name"])?,
             members: record["members"].as_array()?.iter().map(member).collect::<Option<_>>()?,

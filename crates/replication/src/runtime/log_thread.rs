@@ -29,6 +29,7 @@ pub(crate) fn start(
 ) -> std::io::Result<(Sender<LogWrite>, thread::JoinHandle<()>)> {
     wal.set_recycled_max(RECYCLED_SEGMENTS_MAX);
     let (writes, incoming) = channel();
+
     let thread = thread::Builder::new().name("althing-log".to_owned()).spawn(move || {
         let _panic_guard = PanicGuard { thread: "log", events: events.clone() };
         let mut log = LogWriter {
@@ -40,6 +41,7 @@ pub(crate) fn start(
             commits_until_retry: 0,
             commit_bytes: 0,
         };
+
         let result = log.run(&incoming, &events);
         log.mark_commit();
         let spare = log.spare.take();
@@ -59,7 +61,7 @@ struct LogWriter {
     wal: Wal<RealDisk>,
     shared: Arc<Shared>,
     mark: Option<CommitMark<RealDisk>>,
-    /// What was noted last, and when.
+    /// The index that the mark got last, and when.
     marked: (Index, Instant),
     /// The thread that preallocates the next segment file.
     spare: Option<thread::JoinHandle<Option<SpareSegment>>>,
@@ -81,7 +83,7 @@ const PREALLOCATION_RETRY_COMMITS: u32 = 10_000;
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 /// The time by which the commit mark can lag.
 const MARK_INTERVAL: Duration = Duration::from_millis(10);
-/// The interval at which an idle log looks whether the mark is behind.
+/// The interval at which an idle log checks whether the mark is behind.
 const IDLE_MARK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl LogWriter {
@@ -104,12 +106,14 @@ impl LogWriter {
                     Err(TryRecvError::Empty | TryRecvError::Disconnected) => break,
                 }
             }
+
             self.commit_bytes = (self.commit_bytes * 7 + bytes) / 8;
             let started = Instant::now();
             self.wal.commit(&records)?;
             let took = started.elapsed();
             self.shared.metrics().wal_fsync.observe(took);
             self.shared.metrics().slow_syncs.observe("slow fdatasync", "log", took, SLOW_SYNC);
+
             if events.send(Event::Persisted(op)).is_err() {
                 return Ok(());
             }
@@ -150,12 +154,14 @@ impl LogWriter {
         if let Some(begin) = begins.max_by_key(|id: &LogId| id.index) {
             self.wal.purge_before(begin)?;
         }
+
         if let Some(made) = self.spare.take_if(|spare| spare.is_finished()) {
             match made.join() {
                 Ok(Some(spare)) => self.wal.offer_spare(spare)?,
                 Ok(None) | Err(_) => self.commits_until_retry = PREALLOCATION_RETRY_COMMITS,
             }
         }
+
         self.commits_until_retry = self.commits_until_retry.saturating_sub(1);
         let is_useful = self.wal.wants_spare() && self.commit_bytes <= ZERO_FILL_COMMIT_BYTES_MAX;
         if is_useful && self.spare.is_none() && self.commits_until_retry == 0 {

@@ -70,6 +70,7 @@ impl<O> Proposals<O> {
             let _ = respond.send(Err(RequestError::Overloaded));
             return;
         }
+
         let waiting =
             PendingProposal { payload, respond, since: now, submitted: None, is_in_doubt: false };
         self.bytes = bytes;
@@ -124,6 +125,7 @@ impl<O> Proposals<O> {
                 lost.push((waiting.since, *id));
             }
         }
+
         lost.sort_unstable();
         self.parked.extend(lost.into_iter().map(|(_, id)| id));
     }

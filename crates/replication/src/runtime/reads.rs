@@ -71,6 +71,7 @@ impl Reads {
         if self.queued.is_empty() || !has_leader {
             return None;
         }
+
         self.last_id = self.last_id.wrapping_add(1);
         let id = ReadId(self.last_id);
         let waiting = std::mem::take(&mut self.queued);
@@ -121,6 +122,7 @@ impl Reads {
         for id in unanswered {
             self.on_rejected(id);
         }
+
         fail_expired(&mut self.queued, now, RequestError::NoLeader);
         self.ready.retain(|_, waiting| {
             fail_expired(waiting, now - timeout_extension, RequestError::TimedOut);

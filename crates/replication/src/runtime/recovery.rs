@@ -68,6 +68,7 @@ impl RecoveredNode {
         )
         .map_err(NodeError::Open)?;
         let (no_vote_for, stale_promise) = load_and_extend_lease_promise(settings, &disk)?;
+
         if let Some(torn) = &opened.recovered.torn {
             tracing::warn!(
                 "truncated a torn, unacknowledged write at {}:{}",
@@ -75,6 +76,7 @@ impl RecoveredNode {
                 torn.offset
             );
         }
+
         let (begin, configuration, state) = match opened.snapshot {
             Some(id) => {
                 let state = A::restore(&opened.snapshots, id).map_err(NodeError::Snapshot)?;
@@ -84,6 +86,7 @@ impl RecoveredNode {
             }
             None => (LogId::ZERO, None, A::initial()),
         };
+
         let mut entries = std::mem::take(&mut opened.recovered.entries);
         entries.retain(|entry| entry.id.index > begin.index);
         let configuration = configuration.unwrap_or_else(|| initial_configuration(settings));
@@ -92,25 +95,32 @@ impl RecoveredNode {
         acceptances.compact_to(begin.index);
         let replica_state =
             RecoveredState { promise, configuration, begin, entries, acceptances, no_vote_for };
+
         if settings.expects_peers && is_restored_alone(settings, &disk, &replica_state)? {
             return Err(NodeError::RestoredAlone);
         }
+
         // A restore leaves a snapshot without members.
         let has_log = !replica_state.entries.is_empty() || A::has_started_members(&state);
-        let cluster_identity = match opened.is_new {
-            true => IdentityTracker::create(disk.clone(), has_log),
-            false => IdentityTracker::load_or_create(disk.clone(), has_log),
+        let cluster_identity = if opened.is_new {
+            IdentityTracker::create(disk.clone(), has_log)
+        } else {
+            IdentityTracker::load_or_create(disk.clone(), has_log)
         };
-        let last = replica_state.entries.last().map_or(begin, |it| it.id).index;
+
+        let last = replica_state.entries.last().map_or(begin, |entry| entry.id).index;
         // A copy of a running node's folder can have a mark that is newer than its log.
-        let committed = Some(CommitMark::read(&disk)).filter(|it| *it <= last).unwrap_or_default();
+        let committed =
+            Some(CommitMark::read(&disk)).filter(|mark| *mark <= last).unwrap_or_default();
         let commit_mark = CommitMark::open(&disk, committed).ok();
+
         let cluster_identity = Arc::new(cluster_identity);
         let peer_positions = Arc::new(PeerPositionTracker::load(disk));
         if let Err(error) = settings.save_initial() {
             // A node with a full disk must still start.
             tracing::warn!("cannot record the initial settings in the data folder: {error}");
         }
+
         Ok((
             Self {
                 opened,
@@ -127,7 +137,7 @@ impl RecoveredNode {
 
     /// Returns the entries that are not known to be committed.
     pub fn unconfirmed(&self) -> impl Iterator<Item = &Entry> {
-        self.replica_state.entries.iter().filter(|it| it.id.index > self.committed)
+        self.replica_state.entries.iter().filter(|entry| entry.id.index > self.committed)
     }
 }
 
@@ -159,6 +169,7 @@ fn load_and_extend_lease_promise(
         let kept = Store::save_lease_promise(disk, current);
         kept.map_err(|error| NodeError::Open(OpenError::Disk(error)))?;
     }
+
     let stale_promise = current < earlier;
     let stale_promise =
         stale_promise.then(|| StaleLeasePromise { disk: disk.clone(), earlier, current });
@@ -187,6 +198,7 @@ pub fn recover_identity(
             staging.display()
         ))));
     }
+
     let Some(Identity { cluster, node, .. }) = found else { return Ok(None) };
     if settings.join.is_empty() {
         // Opening the store later verifies that the folder has this identity.
@@ -197,11 +209,13 @@ pub fn recover_identity(
         }
         return Ok(Some(expected));
     }
+
     // An initial member must not start with `join`: its initial configuration may exist only in its
     // settings.
-    match node == settings.node_id(&settings.name) {
-        true => Err(NodeError::InitialMemberCannotJoin(node)),
-        false => Ok(Some(NodeIdentity { cluster, node })),
+    if node == settings.node_id(&settings.name) {
+        Err(NodeError::InitialMemberCannotJoin(node))
+    } else {
+        Ok(Some(NodeIdentity { cluster, node }))
     }
 }
 
@@ -212,7 +226,7 @@ pub fn open_stopped(folder: &Path) -> Result<Option<OpenedStore<RealDisk>>, Open
     }
     let disk = RealDisk::open(folder)?;
     let identity = Store::identity(&disk)?;
-    identity.map(|it| Store::open(disk, it, Options::default(), random())).transpose()
+    identity.map(|identity| Store::open(disk, identity, Options::default(), random())).transpose()
 }
 
 /// Returns whether the data folder records that it was created with these settings.

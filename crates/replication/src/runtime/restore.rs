@@ -35,6 +35,7 @@ pub fn create_folder(
     // during the restore.
     let data = RealDisk::open(&settings.data).map_err(RestoreError::Open)?;
     let write_failed = |error: DiskError| RestoreError::Write(error.to_string());
+
     // Write to a subfolder first: a node started on a partial restore would start with no data.
     let staging = data.path().join(STAGING);
     let was_interrupted =
@@ -45,12 +46,14 @@ pub fn create_folder(
         }
         data.remove(&name).map_err(write_failed)?;
     }
+
     if staging.exists() {
         fs::remove_dir_all(&staging)?;
     }
     let disk = RealDisk::open(&staging).map_err(RestoreError::Open)?;
     write_data_folder(disk.clone(), settings, backup, index, write)?;
     Store::relocate(&disk, &data).map_err(write_failed)?;
+
     settings.save_initial().map_err(|error| RestoreError::Write(error.to_string()))?;
     fs::remove_dir_all(&staging)?;
     Ok(())
@@ -65,16 +68,19 @@ fn write_data_folder(
 ) -> Result<(), RestoreError> {
     let write_failed = |error: SnapshotError| RestoreError::Write(error.to_string());
     let log_failed = |error: WalWriteError| RestoreError::Write(error.to_string());
+
     Store::save_restored_from(&disk, backup)
         .map_err(|error| RestoreError::Write(error.to_string()))?;
     let identity = expected_store_identity(settings, settings.identity(Some(backup)));
     let opened = Store::open(disk, identity, Options::default(), random());
     let mut opened = opened.map_err(RestoreError::Open)?;
+
     let configuration = initial_configuration(settings);
     // All members start from the same synthetic entry of term 1, which had no leader.
     let ballot = Ballot { round: 1, node: configuration.members().next().map(|(node, _)| node) };
     opened.wal.commit(&[Record::Promise(Ballot::unvoted(ballot.round + 1))]).map_err(log_failed)?;
     let id = LogId::new(ballot, index);
+
     let mut writer = opened.snapshots.write(id, &configuration).map_err(write_failed)?;
     write(&mut |block| writer.write(block).map_err(io::Error::other))
         .map_err(|error| RestoreError::Write(error.to_string()))?;

@@ -143,6 +143,7 @@ impl Settings {
         if self.members.iter().any(is_long) {
             return Err(SettingsError::TooLong { max: MemberInfo::STRING_SIZE_MAX });
         }
+
         let election = self.election_timeout;
         let heartbeat = self.heartbeat_interval;
         if election < heartbeat * 5 {
@@ -175,6 +176,7 @@ impl Settings {
                 && !self.advertise_peer.is_empty();
             return if is_clear { Ok(()) } else { Err(SettingsError::InvalidJoinSettings) };
         }
+
         let mut names: Vec<&str> = self.members.iter().map(|member| member.name.as_str()).collect();
         names.sort_unstable();
         if let Some(pair) = names.windows(2).find(|pair| pair[0] == pair[1]) {

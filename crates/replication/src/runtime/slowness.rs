@@ -23,7 +23,7 @@ impl Slowness {
         }
         self.count.increment();
         let mut warned = self.warned.lock();
-        if warned.is_none_or(|it| it.elapsed() >= WARNING_INTERVAL) {
+        if warned.is_none_or(|time| time.elapsed() >= WARNING_INTERVAL) {
             *warned = Some(Instant::now());
             tracing::warn!(what, ?took, ?expected, total = self.count.get(), "{message}");
         }

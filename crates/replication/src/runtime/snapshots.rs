@@ -68,6 +68,7 @@ pub(crate) fn start(
             last_damage: None,
             stopping,
         };
+
         for job in incoming {
             if snapshots.stopping.load(Ordering::Relaxed) {
                 return;
@@ -101,8 +102,9 @@ impl SnapshotWorker {
     fn execute(&mut self, job: SnapshotJob) -> Option<Event> {
         Some(match job {
             SnapshotJob::Save { id, configuration, snapshot, pace } => {
-                let outcome =
-                    self.save(id, &configuration, snapshot, pace).map_err(|it| it.to_string());
+                let outcome = self
+                    .save(id, &configuration, snapshot, pace)
+                    .map_err(|error| error.to_string());
                 Event::SnapshotSaved { id, outcome }
             }
             SnapshotJob::Load { to, id, offset, header_only } => {
@@ -153,6 +155,7 @@ impl SnapshotWorker {
             pause();
             writer.write(block).map_err(io::Error::other)
         })?;
+
         writer.finish().map_err(io::Error::other)?;
         self.record_newest_and_prune(id);
         Ok(())
@@ -169,9 +172,11 @@ impl SnapshotWorker {
             let mut reader = self.store.read(id)?;
             while reader.next_block()?.is_some() {}
         }
-        let StoredChunk { bytes, last } = match header_only {
-            true => self.store.read_header_only(id)?,
-            false => self.store.read_chunk(id, offset, CHUNK_BYTES)?,
+
+        let StoredChunk { bytes, last } = if header_only {
+            self.store.read_header_only(id)?
+        } else {
+            self.store.read_chunk(id, offset, CHUNK_BYTES)?
         };
         if last && !header_only {
             self.sent_whole = Some(id);
@@ -179,12 +184,15 @@ impl SnapshotWorker {
         Ok(Chunk { snapshot: id, offset, data: bytes.into(), last })
     }
 
-    /// The transfer of an older snapshot goes on with the newest.
+    /// Reports a snapshot that cannot be read. Only the newest counts as damaged: the transfer of
+    /// an older one goes on with the newest.
     fn report_unreadable(&mut self, to: NodeId, id: LogId, error: &SnapshotError) -> Event {
-        let is_reported = self.last_damage.is_some_and(|it| it.elapsed() < REPLACEMENT_INTERVAL);
+        let is_reported =
+            self.last_damage.is_some_and(|time| time.elapsed() < REPLACEMENT_INTERVAL);
         if self.newest != Some(id) || is_reported {
             return Event::ChunkLoaded { to, chunk: None };
         }
+
         let why = match error {
             // Its own text asks for a rebuild of the node.
             SnapshotError::Damaged { file, why, .. } => format!("{file} is damaged: {why}"),

@@ -50,11 +50,13 @@ async fn run_bootstrap_check(
         others: others.map(|member| member.peer.clone()).collect(),
         transport: Arc::clone(transport),
     };
+
     check.run(sockets).await?.map_err(|why| match why {
         BootstrapError::StartedBefore => NodeError::DataLost(node),
         BootstrapError::Removed => NodeError::Removed,
         BootstrapError::OtherProtocol(other) => NodeError::OtherProtocol(other),
     })?;
+
     tracing::info!("bootstrapping cluster {cluster} as member {node}");
     Ok(identity)
 }

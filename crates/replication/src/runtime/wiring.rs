@@ -64,10 +64,12 @@ impl<A: Application> Runtime<A> {
             recovered;
         let shared = Arc::clone(&handle.shared);
         let clock = Clock::start();
+
         let (report, events) = mpsc::unbounded_channel::<Event>();
         let (deliver, received) = mpsc::channel::<InboundEvent<Message<P>>>(PEER_QUEUE_CAPACITY);
         let (log, log_thread) =
             log_thread::start(opened.wal, commit_mark, Arc::clone(&shared), report.clone())?;
+
         let stopping = Arc::new(AtomicBool::new(false));
         let newest = opened.snapshot;
         let initial = initial_configuration(&settings);
@@ -75,6 +77,7 @@ impl<A: Application> Runtime<A> {
         let replica = new_replica::<P>(shared.node, &settings, replica_state, clock);
         let replica = replica.committed_through(committed);
         publish_recovered_state(&*shared, &replica, applied.index);
+
         let context = PeerContext {
             identity: NodeIdentity { cluster: shared.cluster, node: shared.node },
             configured_cluster_id: settings.cluster_id(),
@@ -106,12 +109,14 @@ impl<A: Application> Runtime<A> {
             first_read_id: random(),
             first_request_id: random(),
         });
+
         let mut tasks = JoinSet::new();
         tasks.spawn_boxed(peer_positions.save_periodically(handle.clone()));
         tasks.spawn_boxed(cluster_identity.keep_saved(handle.clone()));
         if let Some(promise) = stale_promise {
             tasks.spawn_boxed(promise.shorten_after_expiry());
         }
+
         let inboxes = Inboxes { events, received, requests };
         let outcome = tokio::select! {
             ended = driver.run(inboxes) => ended.map(|never| match never {}),

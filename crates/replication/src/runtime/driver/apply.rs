@@ -77,15 +77,17 @@ impl<R: Replica, A: Application> Driver<R, A> {
         if !self.can_apply() {
             return Ok(());
         }
+
         let applied = self.progress.applied.index;
-        self.pending_hash.take_if(|it| it.index <= applied);
-        let last = self.pending_hash.map_or(Index(u64::MAX), |it| it.index);
+        self.pending_hash.take_if(|request| request.index <= applied);
+        let last = self.pending_hash.map_or(Index(u64::MAX), |request| request.index);
         let entries = self.replica.committed(applied, APPLY_BYTES_MAX);
         self.application.apply(
             now,
-            entries.take_while(|it| it.id.index <= last),
+            entries.take_while(|entry| entry.id.index <= last),
             &mut self.progress,
         )?;
+
         self.follow_progress(now);
         Ok(())
     }
@@ -96,7 +98,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         self.delayed_through = self.commit;
         self.follow_progress(now);
         // The next step can make it busy again at once, so these get no other chance.
-        self.call(now, |it, context| it.propose_due(context));
+        self.call(now, |application, context| application.propose_due(context));
         self.save_snapshot_if_due(now)
     }
 
@@ -117,13 +119,14 @@ impl<R: Replica, A: Application> Driver<R, A> {
             self.shared.publish_committed_configuration(index, configuration);
         }
         if let Some(ballot) = self.progress.leadership.take() {
-            self.call(now, |it, context| {
-                it.on_leadership_applied(now, context.leads_under(ballot).then_some(ballot));
+            self.call(now, |application, context| {
+                application
+                    .on_leadership_applied(now, context.leads_under(ballot).then_some(ballot));
             });
             self.propose_identity(now);
         }
         if let Some(request) =
-            self.pending_hash.take_if(|it| it.index == self.progress.applied.index)
+            self.pending_hash.take_if(|request| request.index == self.progress.applied.index)
         {
             self.start_hash(request);
         }

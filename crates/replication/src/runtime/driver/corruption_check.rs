@@ -33,22 +33,25 @@ impl<R: Replica, A: Application> Driver<R, A> {
             return;
         }
         self.corruption_check_at = now + self.corruption_check_interval;
+
         let status = self.replica.status();
         let is_leader = status.leader == Some(self.shared.node);
         if is_leader
             && self
                 .corruption_check
                 .as_ref()
-                .is_some_and(|it| it.index() > self.progress.applied.index)
+                .is_some_and(|check| check.index() > self.progress.applied.index)
         {
             // Nothing was written since the last check started.
             return;
         }
+
         self.report_verdict();
         self.corruption_check = None;
         if !is_leader {
             return;
         }
+
         let index = status.last.index.next();
         // The witness has no state to compare.
         let members = &status.configuration;
@@ -58,6 +61,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         if peers.is_empty() || (peers.len() + 1 < members && self.try_postpone_check()) {
             return;
         }
+
         let participants = peers.iter().copied().chain([self.shared.node]);
         self.corruption_check = Some(CorruptionCheck::new(index, members, participants));
         self.pending_hash = Some(PendingHashRequest { index, to: self.shared.node });
@@ -65,7 +69,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
             self.peers.push_hash_message(peer, StateHashMessage::Request { index });
         }
         self.peers.flush();
-        self.call(now, |it, context| it.on_comparison_started(context));
+        self.call(now, |application, context| application.on_comparison_started(context));
     }
 
     pub(super) fn on_hash_message(&mut self, from: NodeId, message: StateHashMessage) {
@@ -121,10 +125,13 @@ impl<R: Replica, A: Application> Driver<R, A> {
             self.check_postponements += 1;
             return;
         }
+
         self.check_postponements = 0;
         let members = self.replica.status().configuration;
         let standings = members.members().map(|(id, _)| (id, self.application.standing(id)));
         let verdict = corruption_check.verdict(&standings.collect());
-        self.call(self.clock.now(), |it, context| it.on_compared(verdict, context));
+        self.call(self.clock.now(), |application, context| {
+            application.on_compared(verdict, context)
+        });
     }
 }

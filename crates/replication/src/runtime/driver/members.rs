@@ -46,6 +46,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
             let _ = respond.send(Err(RequestError::NoLeader));
             return;
         };
+
         if let Some(number) = self.member_requests.register(now, respond) {
             self.peers.push_member_change(leader, &MemberChangeMessage::Request { number, change });
         }
@@ -84,6 +85,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         if status.leader != Some(self.shared.node) {
             return None;
         }
+
         let response = |decision| Some(MemberChangeResponse { ballot: status.promise, decision });
         let membership = self.shared.membership();
         let current = &status.configuration;
@@ -93,10 +95,12 @@ impl<R: Replica, A: Application> Driver<R, A> {
         if change.is_reflected_in(&membership, current) {
             return response(ChangeDecision::Proposed);
         }
+
         let (steps, next) = match change.plan(&membership, current) {
             Ok(plan) => plan,
             Err(why) => return response(ChangeDecision::Rejected(why)),
         };
+
         // The new voters must be able to form a quorum.
         if next.is_joint() && !self.has_reachable_quorum(&next) {
             let why = match change {
@@ -147,11 +151,13 @@ impl<R: Replica, A: Application> Driver<R, A> {
         if !membership.current.members().any(|(node, _)| is_learner(node)) {
             return;
         }
+
         let status = self.replica.status();
         let is_caught_up = |node: NodeId| {
             let matched = status.matched.iter().find(|(other, _)| *other == node);
             matched.is_some_and(|(_, index)| index.0 + PROMOTION_LAG_MAX >= status.last.index.0)
         };
+
         for (node, info) in membership.member_infos(&membership.current) {
             let is_due = info.auto_promote && is_learner(node) && is_caught_up(node);
             if !is_due || !self.peers.is_connected(node) {
@@ -172,6 +178,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         if self.leader != Some(self.shared.node) {
             return;
         }
+
         let status = self.replica.status();
         // Before its own first entry, a leader has not applied what the members have published.
         if status.configuration.identity().is_none()
@@ -195,6 +202,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
             let _ = respond.send(Err(ChangeOrTransferError::BadTransferee));
             return;
         };
+
         let outcome = match self.replica.transfer(now, to) {
             Ok(()) => None,
             Err(TransferError::UnderWay(other)) if other == to => None,
@@ -208,6 +216,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
                 Some(Err(ChangeOrTransferError::BadTransferee))
             }
         };
+
         match outcome {
             None if self.transfers.len() >= PENDING_TRANSFERS_MAX => {
                 let _ = respond.send(Err(RequestError::Overloaded.into()));
@@ -281,6 +290,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         if self.stop_at.is_some() {
             return;
         }
+
         // Start scripts wait for these words of etcd.
         let error = "the member has been permanently removed from the cluster";
         match reported_by {

@@ -86,6 +86,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
             }
             return Ok(());
         }
+
         // The log is held in memory, so the wait for a turn has a limit.
         let is_overdue = since.bytes / 2 >= bytes_max;
         let may_start =
@@ -93,9 +94,11 @@ impl<R: Replica, A: Application> Driver<R, A> {
         if self.application.is_busy() || !self.is_snapshot_due(now) || !may_start() {
             return Ok(());
         }
+
         let Some(configuration) = self.replica.configuration_at(self.progress.applied.index) else {
             return Ok(());
         };
+
         let id = self.progress.applied;
         let configuration = Arc::clone(configuration);
         let snapshot = self.application.freeze();
@@ -145,6 +148,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
             return;
         }
         self.installing = None;
+
         self.progress.applied = id;
         self.progress.since_snapshot.entries = 0;
         self.progress.since_snapshot.bytes = 0;

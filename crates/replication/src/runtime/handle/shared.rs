@@ -49,15 +49,15 @@ impl Shared {
         let membership = self.membership();
         let mut members = membership.member_infos(&membership.committed);
         for (id, name) in self.started_members() {
-            members.entry(id).and_modify(|it| it.name = name);
+            members.entry(id).and_modify(|info| info.name = name);
         }
         members
     }
 
     /// Returns the name of a member for log lines, or its ID if the name is not known yet.
     pub(crate) fn member_name(&self, id: NodeId) -> String {
-        let named = self.members().remove(&id).filter(|it| !it.name.is_empty());
-        named.map_or_else(|| id.to_string(), |it| it.name)
+        let named = self.members().remove(&id).filter(|info| !info.name.is_empty());
+        named.map_or_else(|| id.to_string(), |info| info.name)
     }
 }
 

@@ -128,9 +128,11 @@ impl MemberChange {
         let member_infos = membership.member_infos(configuration);
         let node = self.node();
         let is_new = matches!(self, Self::Add { .. });
+
         if !is_new && !configuration.contains(node) {
             return Err(MemberChangeRejection::NotFound);
         }
+
         if let Self::Add { peer_urls, .. } | Self::UpdateUrls { peer_urls, .. } = self {
             let has = |(other, info): (&NodeId, &MemberInfo)| {
                 *other != node && info.peer_urls.iter().any(|url| peer_urls.contains(url))
@@ -139,10 +141,12 @@ impl MemberChange {
                 return Err(MemberChangeRejection::PeerUrlsExist);
             }
         }
+
         let is_early = configuration.voters().nodes().len() < 2;
         if matches!(self, Self::Add { is_witness: true, .. }) && is_early {
             return Err(MemberChangeRejection::WitnessTooEarly);
         }
+
         let mut steps = missing_metadata_steps(configuration, &member_infos, node);
         steps.push(self.to_config_change(&member_infos));
         let next = configuration.changed(&steps)?;
@@ -153,9 +157,10 @@ impl MemberChange {
         match self.clone() {
             Self::Add { node, peer_urls, auto_promote, is_witness } => {
                 let info = MemberInfo { name: String::new(), peer_urls, auto_promote }.encode();
-                match is_witness {
-                    true => Change::AddWitness { node, metadata: info },
-                    false => Change::AddLearner { node, metadata: info },
+                if is_witness {
+                    Change::AddWitness { node, metadata: info }
+                } else {
+                    Change::AddLearner { node, metadata: info }
                 }
             }
             Self::Remove { node } => Change::Remove { node },

@@ -57,6 +57,7 @@ impl MemberInfo {
         if version != Self::VERSION {
             return Err(DecodeError::UnknownTag { what: "member info version", tag: version });
         }
+
         let name = reader.string(Self::STRING_SIZE_MAX)?;
         let auto_promote = reader.bool()?;
         let peer_urls = decode_strings(&mut reader)?;

@@ -80,6 +80,7 @@ impl Handle {
                 _ => {}
             }
         };
+
         let change = MemberChange::Add { node, peer_urls, auto_promote: !is_learner, is_witness };
         self.change_members(change).await.map(|()| node)
     }
@@ -148,6 +149,7 @@ impl Handle {
         if !known.committed.is_joint() {
             change.plan(&known, &known.committed)?;
         }
+
         let mut may_commit = false;
         match self.retry_change(&change, deadline, &mut may_commit).await {
             // These errors promise that nothing changed, so clients resend the request.
@@ -173,6 +175,7 @@ impl Handle {
                 Ok(MemberChangeResponse { decision: ChangeDecision::Proposed, .. })
                     | Err(RequestError::TimedOut)
             );
+
             let last_error = match response {
                 Ok(MemberChangeResponse { decision: ChangeDecision::Proposed, .. }) => {
                     let left = deadline.saturating_duration_since(Instant::now());
@@ -196,6 +199,7 @@ impl Handle {
                 Err(error @ (RequestError::NoLeader | RequestError::TimedOut)) => error,
                 Err(error) => return Err(error.into()),
             };
+
             if Instant::now() >= deadline {
                 return Err(last_error.into());
             }

@@ -35,8 +35,9 @@ impl MembershipView {
             let mut addresses = info.addresses();
             let initial_members =
                 self.initial_members.get(&node).map(MemberInfo::addresses).unwrap_or_default();
-            addresses
-                .extend(initial_members.into_iter().filter(|it| !info.addresses().contains(it)));
+            addresses.extend(
+                initial_members.into_iter().filter(|address| !info.addresses().contains(address)),
+            );
             (node, addresses)
         };
         self.member_infos(&self.current).into_iter().map(addresses).collect()

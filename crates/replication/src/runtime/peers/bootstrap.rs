@@ -71,6 +71,7 @@ impl BootstrapCheck {
         if self.others.is_empty() {
             return Ok(Ok(()));
         }
+
         let listeners = ListenerSet::new(sockets)?;
         let this = Arc::new(self);
         Ok(tokio::select! {
@@ -100,6 +101,7 @@ impl BootstrapCheck {
                     (address, response, by_name)
                 });
             }
+
             let mut responses = Vec::new();
             for (address, result, by_name) in requests.join_all().await {
                 let why = self.waiting_reason(&result);
@@ -108,9 +110,11 @@ impl BootstrapCheck {
                     tracing::info!("waiting to bootstrap the cluster: {address}: {why}");
                 }
             }
+
             if let Some(result) = self.decide(&responses) {
                 return result;
             }
+
             sleep(backoff).await;
             backoff = (backoff * 2).min(BACKOFF_MAX);
         }
@@ -151,12 +155,14 @@ impl BootstrapCheck {
         let count = |wanted: &BootstrapResponse| {
             responses.iter().filter(|reported| *reported == wanted).count()
         };
+
         if count(&BootstrapResponse::Removed) > 0 {
             return Some(Err(BootstrapError::Removed));
         }
         if count(&BootstrapResponse::StartedBefore) > 0 {
             return Some(Err(BootstrapError::StartedBefore));
         }
+
         let others: Vec<&String> = responses
             .iter()
             .filter_map(|reported| match reported {
@@ -167,6 +173,7 @@ impl BootstrapCheck {
         if let Some(theirs) = others.first().filter(|_| initial_members - others.len() < majority) {
             return Some(Err(BootstrapError::OtherProtocol(self.protocol_mismatch(theirs))));
         }
+
         if count(&BootstrapResponse::NeverStarted) > 0 {
             return Some(Ok(()));
         }
@@ -183,6 +190,7 @@ impl BootstrapCheck {
                 sleep(BACKOFF_MIN).await;
                 continue;
             };
+
             // At the limit, drop the connection. The peer retries.
             let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else { continue };
             let this = Arc::clone(&self);
@@ -208,6 +216,7 @@ impl BootstrapCheck {
             }
             Handshake::Hello(_) | Handshake::Join(_) | Handshake::Offer { .. } => return Ok(()),
         };
+
         let response = if other.cluster != *cluster {
             BootstrapResponse::OtherCluster(*cluster)
         } else if other.protocol != *protocol {

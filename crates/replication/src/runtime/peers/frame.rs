@@ -47,6 +47,7 @@ impl FrameWriter {
         let start = buffer.len();
         buffer.extend_from_slice(&[0; HEADER_SIZE]);
         write(buffer);
+
         let length = buffer.len() - start - HEADER_SIZE;
         assert!(length <= PAYLOAD_SIZE_MAX, "a message of {length} bytes");
         let length = u32::try_from(length).expect("it is below the limit").to_le_bytes();
@@ -88,6 +89,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             if let Some(length) = self.complete_frame_length()? {
                 break length;
             }
+
             if self.consumed > 0 {
                 self.buffer.drain(..self.consumed);
                 self.consumed = 0;
@@ -97,6 +99,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
         };
+
         let start = self.consumed + HEADER_SIZE;
         self.consumed = start + length;
         Ok(&self.buffer[start..self.consumed])
@@ -110,6 +113,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         if size > PAYLOAD_SIZE_MAX {
             return Err(FrameError::TooLong(size));
         }
+
         let Some((expected, rest)) = rest.split_first_chunk::<4>() else { return Ok(None) };
         let Some(payload) = rest.get(..size) else { return Ok(None) };
         if checksum(*length, payload) != u32::from_le_bytes(*expected) {

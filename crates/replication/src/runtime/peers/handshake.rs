@@ -187,6 +187,7 @@ impl Handshake {
         let is_introduced =
             matches!(self, Self::Hello(Hello { introduction: Some(_), .. }) | Self::Offer { .. });
         writer.u32(if is_introduced { VERSION } else { OLDER_VERSION });
+
         match self {
             Self::Hello(hello) => {
                 writer.u8(1);
@@ -226,10 +227,12 @@ impl Handshake {
         if reader.take(MAGIC.len())? != MAGIC {
             return Err(DecodeError::Invalid { what: "not a peer handshake" });
         }
+
         let version = reader.u32()?;
         if ![OLDER_VERSION, VERSION].contains(&version) {
             return Ok(Self::OtherVersion);
         }
+
         let handshake = match reader.u8()? {
             1 => Self::Hello(Hello {
                 cluster: ClusterId(reader.u64()?),

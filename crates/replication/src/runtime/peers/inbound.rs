@@ -80,6 +80,7 @@ impl<M: Message> Acceptor<M> {
         let this = Arc::new(self);
         let limiter = ConnectionLimiter::new(CONNECTIONS_MAX);
         let mut connections = JoinSet::new();
+
         loop {
             while connections.try_join_next().is_some() {}
             let arrival = tokio::select! {
@@ -94,10 +95,12 @@ impl<M: Message> Acceptor<M> {
                     continue;
                 }
             };
+
             let Some(slot) = limiter.acquire() else {
                 tracing::debug!("rejected a peer connection: connection limit reached");
                 continue;
             };
+
             let this = Arc::clone(&this);
             connections.spawn_boxed(async move {
                 let ended = tokio::select! {
@@ -128,6 +131,7 @@ impl<M: Message> Acceptor<M> {
             }
             Either::Right(taken) => taken,
         };
+
         match Handshake::decode(&handshake)? {
             Handshake::Hello(hello) => self.serve_member(hello, connection, slot).await,
             Handshake::Offer { cluster, from } => {
@@ -164,6 +168,7 @@ impl<M: Message> Acceptor<M> {
         let (response, has_newer_addresses) = self.handle_hello(&hello, ours.relation(theirs));
         let introduction = hello.introduction.and(Some(ours));
         connection.send(|payload| response.encode_introduced(introduction, payload)).await?;
+
         if response != HelloResponse::Accepted {
             log_rejection(&hello, &response, ours, theirs);
             // Dial an unknown peer back. If it knows a longer log of this node, its handshake
@@ -176,16 +181,19 @@ impl<M: Message> Acceptor<M> {
             }
             return Ok(());
         }
+
         self.cluster_identity.meet(from, theirs.stored());
         if self.membership.borrow().contains(from) {
             self.connected_once.lock().insert(from);
         }
         slot.mark_request_received();
         let _heard = self.offers.hear(from);
+
         let event = PeerEvent::Connected { addresses: hello.addresses, has_newer_addresses };
         if self.received.send(InboundEvent { from, event }).await.is_err() {
             return Ok(());
         }
+
         let mut membership = self.membership.clone();
         let removed = membership.wait_for(|membership| membership.was_removed(from));
         let reader = &mut connection.reader;
@@ -207,6 +215,7 @@ impl<M: Message> Acceptor<M> {
             Some(held) if response == HelloResponse::Accepted => HelloResponse::RolledBack { held },
             _ => response,
         };
+
         let is_withheld = match response {
             HelloResponse::Accepted => relation == Relation::Strangers,
             HelloResponse::Removed | HelloResponse::RolledBack { .. } => {
@@ -245,6 +254,7 @@ impl<M: Message> Acceptor<M> {
             traffic.received_bytes.add((HEADER_SIZE + payload.len()) as u64);
             let message = PeerMessage::decode(payload)?;
             slot.mark_active();
+
             if let PeerMessage::IdentityStored(identity) = message {
                 stored = Some(identity);
                 self.cluster_identity.meet(from, stored);
@@ -252,6 +262,7 @@ impl<M: Message> Acceptor<M> {
             if self.cluster_identity.contradicts(stored) {
                 return Ok(());
             }
+
             if let PeerMessage::Probe(Probe::Request { held, last, .. }) = message {
                 if self.peer_positions.position_beyond(from, last).is_some() {
                     // The probe may only be delayed. Close the connection, and let the next
@@ -260,6 +271,7 @@ impl<M: Message> Acceptor<M> {
                 }
                 self.peer_positions.record(from, held);
             }
+
             let event = PeerEvent::Message(message);
             if self.received.send(InboundEvent { from, event }).await.is_err() {
                 return Ok(());
@@ -273,18 +285,21 @@ impl<M: Message> Acceptor<M> {
         let members = self.handle.members();
         let named = members.iter().find(|(_, member)| name_id(&member.name) == request.node);
         let node = named.map_or(request.node, |(id, _)| *id);
+
         if (request.cluster == self.configured_cluster_id || named.is_some())
             && self.configured_cluster_id != self.identity.cluster
         {
             // This cluster was restored from a backup, and the caller would start without it.
             return BootstrapResponse::StartedBefore;
         }
+
         if request.cluster != self.identity.cluster {
             return BootstrapResponse::OtherCluster(self.identity.cluster);
         }
         if request.protocol != M::PROTOCOL {
             return BootstrapResponse::OtherProtocol(M::PROTOCOL.to_owned());
         }
+
         if let Some(response) = self.bootstrap_rejection(node) {
             return response;
         }
@@ -294,6 +309,7 @@ impl<M: Message> Acceptor<M> {
         if !self.handle.has_leader() {
             return BootstrapResponse::Unknown;
         }
+
         match timeout(BOOTSTRAP_READ_TIMEOUT, self.handle.linearizable_barrier()).await {
             Ok(Ok(())) => self.bootstrap_rejection(node).unwrap_or(BootstrapResponse::NeverStarted),
             Ok(Err(_)) | Err(_) => BootstrapResponse::Unknown,
@@ -323,18 +339,20 @@ impl<M: Message> Acceptor<M> {
     ) -> Option<NodeId> {
         let resolver = &self.transport.resolver;
         let sought = resolver.resolve(address).await.ok()?;
+
         let mut found = Vec::new();
         for (id, member) in
-            members.iter().filter(|it| it.1.name.is_empty() && !self.has_started(*it.0))
+            members.iter().filter(|(id, info)| info.name.is_empty() && !self.has_started(**id))
         {
             for url in &member.peer_urls {
                 let known = resolver
                     .resolve(crate::runtime::members::address(url))
                     .await
                     .unwrap_or_default();
-                found.extend(known.iter().any(|it| sought.contains(it)).then_some(*id));
+                found.extend(known.iter().any(|socket| sought.contains(socket)).then_some(*id));
             }
         }
+
         found.dedup();
         found.pop().filter(|_| found.is_empty())
     }
@@ -347,6 +365,7 @@ impl<M: Message> Acceptor<M> {
         if self.handle.linearizable_barrier().await.is_err() {
             return JoinResponse::Unknown;
         }
+
         let members = self.handle.members();
         let is_there = |url: &String| crate::runtime::members::address(url) == request.address;
         let found = members.iter().find(|(_, member)| member.peer_urls.iter().any(is_there));
@@ -354,6 +373,7 @@ impl<M: Message> Acceptor<M> {
             None => self.new_member_at(&request.address, &members).await,
             Some((id, _)) => Some(*id),
         };
+
         match found {
             None => JoinResponse::NotAMember,
             Some(node) if self.has_started(node) => JoinResponse::StartedBefore(node),
@@ -404,6 +424,7 @@ fn check_hello(
 ) -> (HelloResponse, bool) {
     let has_newer_addresses =
         !membership.contains(hello.from) || hello.committed_index > membership.committed_index;
+
     let response = if hello.cluster != identity.cluster {
         HelloResponse::OtherCluster(identity.cluster)
     } else if hello.to != identity.node {

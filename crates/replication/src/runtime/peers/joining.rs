@@ -61,6 +61,7 @@ impl Joiner<'_> {
                     }
                     Err(why) => format!("waiting for the cluster: cannot reach {member}: {why}"),
                 };
+
                 if let Some(why) = self.transport.note(member, Some(why)) {
                     tracing::info!("{why}");
                 }
@@ -71,7 +72,8 @@ impl Joiner<'_> {
 
     /// Asks each member once whether it would accept this node as another member than `earlier`.
     pub(crate) async fn is_awaited(&self, earlier: Option<NodeId>) -> bool {
-        let responses = FuturesUnordered::from_iter(self.members.iter().map(|it| self.ask(it)));
+        let responses =
+            FuturesUnordered::from_iter(self.members.iter().map(|member| self.ask(member)));
         responses
             .any(async |response| match response {
                 Ok(JoinResponse::Member { node, .. }) => Some(node) != earlier,

@@ -126,6 +126,7 @@ impl Peers {
             received,
             connected_once: Mutex::default(),
         };
+
         tasks.spawn_boxed(acceptor.accept(listeners, taken));
         Self { context, protocol: M::PROTOCOL, connections: BTreeMap::new(), offers, tasks }
     }
@@ -133,9 +134,10 @@ impl Peers {
     /// Sets the members to dial and their addresses. Former members become guests.
     pub(crate) fn set_members(&mut self, members: BTreeMap<NodeId, Vec<String>>) {
         let view = self.context.membership.borrow().clone();
-        self.context
-            .transport
-            .learn_urls(view.member_infos(&view.current).into_values().flat_map(|it| it.peer_urls));
+        self.context.transport.learn_urls(
+            view.member_infos(&view.current).into_values().flat_map(|info| info.peer_urls),
+        );
+
         for (peer, connection) in &self.connections {
             if !members.contains_key(peer) {
                 connection
@@ -143,6 +145,7 @@ impl Peers {
                     .send_if_modified(|known| std::mem::replace(&mut known.is_member, false));
             }
         }
+
         for (peer, addresses) in members {
             // A new member replays configurations without addresses, and needs the reported ones.
             let addresses = match self.connections.get(&peer) {
@@ -171,6 +174,7 @@ impl Peers {
             }
             None => (Vec::new(), false),
         };
+
         let (mut addresses, others) =
             if has_newer_addresses { (reported, known) } else { (known, reported) };
         for address in others {
@@ -194,6 +198,7 @@ impl Peers {
 
     fn dial(&mut self, peer: NodeId, dial_target: DialTarget) {
         while self.tasks.try_join_next().is_some() {}
+
         if let Some(connection) =
             self.connections.get(&peer).filter(|connection| !connection.task.is_finished())
         {
@@ -204,9 +209,11 @@ impl Peers {
             });
             return;
         }
+
         if !dial_target.is_member && !self.can_dial_non_member() {
             return;
         }
+
         let queue = Arc::new(SendQueue::new(self.context.handle.metrics().peers.of(peer)));
         let (dial_target, seen) = watch::channel(dial_target);
         let sender = PeerSender {
@@ -223,6 +230,7 @@ impl Peers {
             cluster_identity: Arc::clone(&self.context.cluster_identity),
             events: self.context.events.clone(),
         };
+
         let task = self.tasks.spawn_boxed(sender.run());
         self.connections.insert(peer, PeerConnection { queue, dial_target, task });
     }

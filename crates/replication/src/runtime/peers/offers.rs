@@ -20,7 +20,7 @@ pub(super) struct Offers {
     senders: Mutex<BTreeMap<NodeId, mpsc::Sender<Connection>>>,
     /// The acceptor serves those that this node has offered.
     pub(super) acceptor: mpsc::Sender<Taken>,
-    /// Each inbound connection holds a clone.
+    /// The peers that have an inbound connection. Each such connection holds a clone.
     heard: Mutex<BTreeMap<NodeId, Arc<()>>>,
 }
 
@@ -36,24 +36,24 @@ impl Offers {
     pub(super) fn subscribe(&self, peer: NodeId) -> mpsc::Receiver<Connection> {
         let (sender, offered) = mpsc::channel(1);
         let mut senders = self.senders.lock();
-        senders.retain(|_, it| !it.is_closed());
+        senders.retain(|_, sender| !sender.is_closed());
         senders.insert(peer, sender);
         offered
     }
 
     /// Closes the connection if nothing wants it. The peer offers another.
     pub(super) fn deliver(&self, peer: NodeId, connection: Connection) {
-        let _ = self.senders.lock().get(&peer).map(|it| it.try_send(connection).is_ok());
+        let _ = self.senders.lock().get(&peer).map(|sender| sender.try_send(connection).is_ok());
     }
 
     /// Counts the peer as able to send to this node, until the result is dropped.
     pub(super) fn hear(&self, peer: NodeId) -> Arc<()> {
         let mut heard = self.heard.lock();
-        heard.retain(|_, it| Arc::strong_count(it) > 1);
+        heard.retain(|_, count| Arc::strong_count(count) > 1);
         Arc::clone(heard.entry(peer).or_default())
     }
 
     pub(super) fn is_heard(&self, peer: NodeId) -> bool {
-        self.heard.lock().get(&peer).is_some_and(|it| Arc::strong_count(it) > 1)
+        self.heard.lock().get(&peer).is_some_and(|count| Arc::strong_count(count) > 1)
     }
 }

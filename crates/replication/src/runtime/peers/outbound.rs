@@ -127,7 +127,7 @@ pub(super) struct PeerSender {
 /// A connection on which the peer has responded to a hello.
 struct Greeted {
     connection: Connection,
-    /// That of the peer, or `None` if it has another version.
+    /// The peer's introduction, or `None` if it has another version.
     introduction: Option<Introduction>,
     response: HelloResponse,
 }
@@ -147,6 +147,7 @@ impl PeerSender {
                 },
                 Some(greeted) = self.take_offer(&mut offered) => (greeted, None),
             };
+
             // Start scripts wait for these words of etcd.
             tracing::info!("established TCP streaming connection with remote peer {}", self.peer);
             let is_current = greeted.introduction.is_some();
@@ -156,6 +157,7 @@ impl PeerSender {
                 never = self.announce(), if is_current => match never {},
                 never = self.offer_while_unheard(address), if is_current => match never {},
             };
+
             self.queue.close();
             tracing::info!("lost TCP streaming connection with remote peer {}: {end}", self.peer);
             // An offer from before the loss is stale.
@@ -174,6 +176,7 @@ impl PeerSender {
             if !is_member && failures >= Self::NON_MEMBER_DIAL_ATTEMPTS_MAX {
                 return None;
             }
+
             // For a member, try the first address on every second attempt. The others may be
             // obsolete and slow to fail.
             let turn = match (is_member, failures % 2) {
@@ -181,10 +184,11 @@ impl PeerSender {
                 (true, 0) => 0,
                 (true, _) => failures / 2,
             };
+
             match addresses.get(turn % addresses.len().max(1)) {
                 Some(address) => match self.connect(address, None).await {
                     Ok(greeted) => {
-                        addresses.iter().for_each(|it| _ = self.transport.note(it, None));
+                        addresses.iter().for_each(|known| _ = self.transport.note(known, None));
                         return Some((greeted, address.clone()));
                     }
                     Err(why) => {
@@ -193,13 +197,14 @@ impl PeerSender {
                         if let Some(why) = self.transport.note(address, Some(why)) {
                             // A start script looks for this field in a JSON log.
                             let error =
-                                Some("cluster ID mismatch").filter(|it| why.starts_with(it));
+                                Some("cluster ID mismatch").filter(|start| why.starts_with(start));
                             tracing::info!(error, "cannot reach {} at {address}: {why}", self.peer);
                         }
                     }
                 },
                 None => failures += 1,
             }
+
             tokio::select! {
                 () = sleep(backoff) => backoff = (backoff * 2).min(BACKOFF_MAX),
                 changed = dial_target.changed() => {
@@ -217,12 +222,14 @@ impl PeerSender {
         let mut greeted = self.greet(address, offered, last, Some(ours)).await?;
         let theirs = greeted.introduction.unwrap_or(const { Introduction::of_older_version(true) });
         let relation = ours.relation(theirs);
+
         // A sole initial member that has lost its data founds a new cluster. Only the members that
         // were added to the old one can tell it so.
         let is_alone = self.membership.borrow().is_alone_without(self.identity.node, self.peer);
         if greeted.introduction.is_none() && (relation != Relation::Strangers || is_alone) {
             greeted = self.greet(address, None, last, None).await?;
         }
+
         // The ID of a member that has joined is in no other cluster.
         let has_joined = self.membership.borrow().initial_members.is_empty();
         let is_believed =
@@ -240,6 +247,7 @@ impl PeerSender {
             }
             _ => None,
         };
+
         // The driver may have stopped already.
         let _ = verdict.map(|event| self.events.send(event));
         Err(self.refusal_message(greeted.response))
@@ -262,6 +270,7 @@ impl PeerSender {
             addresses: self.own_addresses.to_vec(),
             introduction,
         });
+
         let (connection, payload) = match offered {
             Some(mut connection) => {
                 let payload = within(HANDSHAKE_TIMEOUT, connection.exchange(&hello)).await?;
@@ -269,6 +278,7 @@ impl PeerSender {
             }
             None => self.transport.dial(address, &hello, HANDSHAKE_TIMEOUT).await?,
         };
+
         let decoded = HelloResponse::decode_introduced(&payload);
         let (introduction, response) = decoded.map_err(|error| not_a_peer_error(&error))?;
         Ok(Greeted { connection, introduction, response })
@@ -283,6 +293,7 @@ impl PeerSender {
         }
     }
 
+    /// Offers the peer a connection each second, for as long as it has none to this node.
     async fn offer_while_unheard(&self, address: Option<String>) -> Infallible {
         let offer = Handshake::Offer { cluster: self.identity.cluster, from: self.identity.node };
         loop {
@@ -351,12 +362,14 @@ async fn send_frames(
     let mut large_write_at = Instant::now();
     let ended = reader.closed();
     tokio::pin!(ended);
+
     loop {
         tokio::select! {
             biased;
             () = queue.filled.notified() => {}
             end = &mut ended => return end,
         }
+
         std::mem::swap(&mut *queue.frames.lock(), &mut sending);
         if let Err(error) = writer.write_all(&sending).await {
             return error.to_string();
@@ -366,6 +379,7 @@ async fn send_frames(
             return error.to_string();
         }
         queue.traffic.sent_bytes.add(sending.len() as u64);
+
         let size = sending.len();
         sending.clear();
         if size > IDLE_BUFFER_BYTES / 2 {

@@ -33,9 +33,11 @@ impl Resolver {
         if let Ok(address) = address.parse() {
             return Ok(vec![address]);
         }
+
         let mut name = self.ask(address)?;
         let wait = if name.borrow().answer.is_some() { LATER_WAIT } else { FIRST_WAIT };
-        let _ = timeout(wait, name.wait_for(|it| !it.is_asking)).await;
+        let _ = timeout(wait, name.wait_for(|name| !name.is_asking)).await;
+
         let name = name.borrow();
         let mut addresses = name.answer.clone().ok_or("no name server responds")??;
         let turn = (name.count - 1) % addresses.len().max(1);
@@ -47,23 +49,24 @@ impl Resolver {
     fn ask(&self, address: &str) -> Result<watch::Receiver<Name>, String> {
         let mut names = self.0.lock();
         if names.len() >= NAMES_MAX {
-            names.retain(|_, it| it.borrow().is_asking);
+            names.retain(|_, name| name.borrow().is_asking);
         }
         if names.len() >= NAMES_MAX {
             return Err("too many look-ups wait for the name server".to_owned());
         }
+
         let name = names.entry(address.to_owned()).or_default();
-        if name.send_if_modified(|it| !std::mem::replace(&mut it.is_asking, true)) {
+        if name.send_if_modified(|name| !std::mem::replace(&mut name.is_asking, true)) {
             let asked = name.clone();
             let address = address.to_owned();
             let look_up = move || {
                 let answer = address.to_socket_addrs().map(Vec::from_iter);
-                asked.send_modify(|it| it.record(answer));
+                asked.send_modify(|name| name.record(answer));
             };
             if let Err(error) =
                 std::thread::Builder::new().name("althing-dns".into()).spawn(look_up)
             {
-                name.send_modify(|it| it.record(Err(error)));
+                name.send_modify(|name| name.record(Err(error)));
             }
         }
         Ok(name.subscribe())

@@ -67,7 +67,7 @@ impl Transport {
     pub fn learn_urls(&self, urls: impl IntoIterator<Item = String>) {
         let mut known = self.urls.lock();
         for url in urls {
-            known.retain(|it| address(it) != address(&url));
+            known.retain(|earlier| address(earlier) != address(&url));
             known.insert(url.trim_end_matches('/').to_owned());
         }
     }
@@ -87,7 +87,7 @@ impl Transport {
             obstacles.clear();
         }
         obstacles.insert(address.to_owned(), obstacle.clone()?);
-        obstacle.filter(|it| Some(it) != last.as_ref())
+        obstacle.filter(|obstacle| Some(obstacle) != last.as_ref())
     }
 
     /// Sends a handshake to `HOST:PORT`, and returns the response. `limit` excludes the look-up.
@@ -99,6 +99,7 @@ impl Transport {
     ) -> Result<(Connection, Vec<u8>), String> {
         let candidates = self.resolver.resolve(address).await?;
         let mut first_error = None;
+
         for tls in self.ways_to(address) {
             let stream = within(limit, connect_to_any(&candidates)).await?;
             let exchange = async {
@@ -123,16 +124,19 @@ impl Transport {
         let wants_tls = accepted.wants_tls().await?;
         let Accepted { stream, address, .. } = accepted;
         configure_socket(&stream)?;
+
         let Some(tls) = self.tls.as_ref().filter(|_| wants_tls) else {
             if starts_with_tls(&stream).await? {
                 return Err(io::Error::other("the peer uses TLS, and this port does not"));
             }
             return Ok(Connection::new(Either::Left(stream)));
         };
+
         let accepted = tls.get().acceptor.accept(stream).await;
         let stream = accepted
-            .and_then(|it| tls.admit(it.into()))
+            .and_then(|stream| tls.admit(stream.into()))
             .inspect_err(|error| log_failed_handshake("peer", Some(address), error))?;
+
         if tls.has_authorities() && !certificate_allows_server_auth(&stream) {
             tracing::warn!("rejected a peer that presented a client certificate");
             return Err(io::ErrorKind::PermissionDenied.into());
@@ -211,7 +215,7 @@ async fn secure(
     let name = server_name(address).map_err(|error| error.to_string())?;
     let dialed = tls.get().connector.connect(name, stream).await;
     dialed
-        .and_then(|it| tls.admit(it.into()))
+        .and_then(|stream| tls.admit(stream.into()))
         .map_err(|error| format!("TLS handshake failed: {error}"))
 }
 

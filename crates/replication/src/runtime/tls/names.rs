@@ -24,7 +24,7 @@ impl AllowedNames {
         match self {
             Self::All => true,
             Self::Common(names) => {
-                certificate_common_name(stream).is_some_and(|it| names.contains(&it))
+                certificate_common_name(stream).is_some_and(|name| names.contains(&name))
             }
             Self::Hosts(hosts) => hosts.iter().any(|host| verify_host(stream, host).is_some()),
         }

@@ -36,15 +36,17 @@ const EXPLANATIONS: [(&str, &str); 11] = [
 /// Logs a failed handshake as a warning if the other side's certificate is the cause.
 pub fn log_failed_handshake(role: &str, from: Option<SocketAddr>, error: &io::Error) {
     static WARNED: Mutex<BTreeMap<Option<&str>, Instant>> = Mutex::new(BTreeMap::new());
-    let cause = error.get_ref().and_then(|it| it.downcast_ref());
+    let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
     let Some(
         cause @ (rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented),
     ) = cause
     else {
         return tracing::debug!("TLS handshake with a {role} failed: {error}");
     };
+
     let from = from.map(|address| format!(" at {}", address.ip())).unwrap_or_default();
     let line = format!("refused the certificate of a {role}{from}: {}", explain(cause));
+
     let mut warned = WARNED.lock();
     let kind = explanation(cause);
     if warned.get(&kind).is_some_and(|last| last.elapsed() < WARNING_INTERVAL) {
@@ -63,5 +65,8 @@ fn explanation(error: &rustls::Error) -> Option<&'static str> {
     let text = format!("{error:?}");
     // The fields can hold names from the certificate.
     let variant = text.split('{').next().unwrap_or_default();
-    EXPLANATIONS.iter().find(|(part, _)| variant.contains(part)).map(|it| it.1)
+    EXPLANATIONS
+        .iter()
+        .find(|(part, _)| variant.contains(part))
+        .map(|(_, explanation)| *explanation)
 }

@@ -109,6 +109,7 @@ impl<T: FromPemFiles> ReloadingTls<T> {
         if *last == contents {
             return Ok(false);
         }
+
         let config = T::build(&contents);
         let expiry = contents.not_after().unwrap_or(0);
         *last = contents;
@@ -139,6 +140,7 @@ impl<T: FromPemFiles> ReloadingTls<T> {
                     tracing::warn!("certificate {} {warned}", self.files.certificate.display());
                 }
             }
+
             sleep(POLL_INTERVAL).await;
             let current = Arc::clone(&self);
             // Keep slow disk reads off the consensus thread.
@@ -147,6 +149,7 @@ impl<T: FromPemFiles> ReloadingTls<T> {
             else {
                 return;
             };
+
             match reloaded {
                 Ok(false) => {}
                 Ok(true) => {
