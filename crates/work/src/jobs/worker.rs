@@ -299,7 +299,7 @@ impl JobSource {
     #[compile_once]
     async fn follow(&self) -> Result<(), Error> {
         let mut denials = Denials::default();
-        while denials.outlast(self.watch(&self.job.run.worker.machine).await).await?.is_none() {}
+        while denials.tolerate(self.watch(&self.job.run.worker.machine).await).await?.is_none() {}
         Ok(())
     }
 
@@ -405,7 +405,7 @@ impl JobSource {
                 continue;
             };
 
-            let Some(mut delivery) = denials.outlast(delivery).await? else { continue };
+            let Some(mut delivery) = denials.tolerate(delivery).await? else { continue };
             delivery.release_on_drop();
 
             wanted = if self.job.is_last_attempt(&delivery) { slots.count } else { 1 };

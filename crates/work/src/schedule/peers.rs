@@ -42,7 +42,7 @@ impl Peers {
         let mut denials = Denials::default();
         loop {
             let join = || self.group.join(&self.payload).lease(self.lease).into_future();
-            match denials.outlast(persist_while_full(join).await).await {
+            match denials.tolerate(persist_while_full(join).await).await {
                 Ok(Some(membership)) => drop(membership.lost().await),
                 Ok(None) => {}
                 Err(error) => return error,

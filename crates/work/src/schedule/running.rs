@@ -126,7 +126,7 @@ impl Schedule {
             loop {
                 let own = one_at_a_time.clone().acquire_owned().await.expect("it is never closed");
                 let turn = self.next_turn(worker, destination, peers, &mut known, own).await;
-                if let Some(turn) = denials.outlast(turn).await? {
+                if let Some(turn) = denials.tolerate(turn).await? {
                     return Ok(Some((turn, (one_at_a_time, known))));
                 }
             }

@@ -297,7 +297,7 @@ impl<A> MessageSource<'_, A> {
         let mut denials = Denials::default();
         loop {
             self.worker.slots.free().await;
-            let Some(received) = denials.outlast(self.receive().await).await? else { continue };
+            let Some(received) = denials.tolerate(self.receive().await).await? else { continue };
             let Some(mut delivery) = received else { return Ok(None) };
 
             delivery.release_on_drop();
