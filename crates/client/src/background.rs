@@ -20,6 +20,7 @@ pub(crate) fn spawn(home: &Handle, work: impl Future<Output = ()> + Send + 'stat
             work.await;
         }
     }));
+
     let Ok(here) = Handle::try_current() else { return };
     // A runtime that has shut down cancels a new task before it starts.
     let delay = if task.is_finished() { Duration::ZERO } else { START_TIMEOUT };

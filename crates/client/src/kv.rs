@@ -83,7 +83,7 @@ impl Kv {
     #[doc(hidden)]
     pub async fn list_names(&self, root: &str, page: &Page) -> Result<Vec<(String, u64)>, Error> {
         let keys = self.list_keys(&page.under(root)).await?.into_iter();
-        Ok(keys.map(|it| (it.key[root.len()..].to_owned(), it.revision)).collect())
+        Ok(keys.map(|listed| (listed.key[root.len()..].to_owned(), listed.revision)).collect())
     }
 
     /// Writes a value unconditionally and returns the new revision.
@@ -111,6 +111,7 @@ impl Kv {
     /// After [`ErrorKind::Unknown`], the write may or may not have taken effect.
     pub async fn write(&self, write: Write) -> Result<Option<u64>, Error> {
         check_name("key", &write.key)?;
+
         let guarantees = self.context.engine().guarantees();
         if write.ttl.is_some() && !guarantees.has_expiring_entries {
             let message = format!("{} does not support keys with a TTL", guarantees.engine);
@@ -120,6 +121,7 @@ impl Kv {
             // No entry has revision 0, but some engines would read it as "the key is absent".
             return Ok(None);
         }
+
         Ok(match self.context.engine().write(&write).await? {
             Written::Done(revision) => Some(revision),
             Written::Refused => None,
@@ -166,6 +168,7 @@ pub fn reserved_prefix(name: &str) -> Option<&str> {
         "althing/workers",
         "althing-transactions/",
     ];
+
     let mut starts = [0].into_iter().chain(name.match_indices('/').map(|(at, _)| at + 1));
     starts.find_map(|at| {
         let root = ROOTS.iter().find(|root| name[at..].starts_with(**root))?;
@@ -205,10 +208,12 @@ impl KvWatch {
             if let Some(known) = &self.known {
                 engine.wait_changed(&self.prefix, known).await?;
             }
+
             let now = engine.list(&self.prefix).await?;
             let is_first = self.known.is_none();
             let changes = diff(self.known.as_deref().unwrap_or_default(), &now);
             self.known = Some(now);
+
             if is_first || !changes.is_empty() {
                 return Ok(changes);
             }
@@ -236,12 +241,14 @@ impl KvWatch {
 fn diff(before: &[Entry], now: &[Entry]) -> Vec<Change> {
     let mut gone: BTreeMap<&str, &Entry> =
         before.iter().map(|entry| (&*entry.key, entry)).collect();
+
     let mut changes = Vec::new();
     for entry in now {
         if gone.remove(&*entry.key) != Some(entry) {
             changes.push(Change::Set(entry.clone()));
         }
     }
+
     changes.extend(gone.into_keys().map(|key| Change::Deleted(key.to_owned())));
     changes
 }

@@ -8,8 +8,9 @@ pub fn own_address(target: SocketAddr) -> Option<IpAddr> {
         SocketAddr::V4(_) => IpAddr::from(Ipv4Addr::UNSPECIFIED),
         SocketAddr::V6(_) => IpAddr::from(Ipv6Addr::UNSPECIFIED),
     };
+
     let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect(target).and_then(|()| socket.local_addr()).ok().map(|it| it.ip())
+    socket.connect(target).and_then(|()| socket.local_addr()).ok().map(|address| address.ip())
 }
 
 /// Returns the addresses at which other machines may reach a socket that listens on `any`, which is
@@ -19,6 +20,7 @@ pub fn own_addresses(any: IpAddr) -> Vec<IpAddr> {
     let mut usable = Vec::from_iter(interfaces.filter(|interface| {
         !interface.is_loopback() && !interface.is_link_local() && covers(any, interface.ip())
     }));
+
     // A tunnel does not tell whether it is up, so that only decides the order.
     usable.sort_by_key(|interface| (!interface.is_oper_up(), interface.ip().is_ipv6()));
     usable.iter().map(if_addrs::Interface::ip).collect()

@@ -86,6 +86,7 @@ impl Drop for ReleaseOnDrop {
 fn release_all_blocking(claims: &ClaimsToRelease) {
     IS_COMPLETING.set(true);
     let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return };
+
     let releases = claims.values().map(async |(engine, claim)| {
         while engine.leave(claim).await.is_err_and(|error| error.is_transient()) {
             sleep(RELEASE_TIMEOUT / 20).await;

@@ -1,4 +1,4 @@
-//! Decides which weaknesses of an engine a connection puts up with.
+//! Decides which weaknesses of an engine a connection accepts.
 
 use althing_engine_api::Error;
 use althing_engine_api::engine::Weakness;
@@ -23,7 +23,8 @@ pub(crate) fn check_weaknesses(
     Ok(())
 }
 
-/// Accepting `fsync` implies accepting the lesser risk of `full-page-writes`.
+/// Returns whether the list `accepted` has the weakness `word`. `fsync` includes the lesser risk of
+/// `full-page-writes`.
 pub fn is_accepted(word: &str, accepted: &str) -> bool {
     Weakness::is_accepted(word, accepted)
         || word == "full-page-writes" && is_accepted("fsync", accepted)

@@ -18,7 +18,7 @@ const LOOKUP_PAUSE: Duration = Duration::from_secs(1);
 const OWN_CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of addresses of seeds in use at a time.
 const SEEDS_MAX: usize = 16;
-/// A free TCP port can be taken for UDP.
+/// How many free TCP ports are tried. The same port can be taken for UDP.
 const BIND_TRIES: usize = 20;
 
 pub(super) struct Sockets {
@@ -50,6 +50,7 @@ pub(super) async fn bind(
         Some(text) => first_address(text).await?,
         None => wanted,
     };
+
     let is_local = wanted.ip().is_loopback() && address.ip().is_loopback();
     let needs_key = !is_local || !remote_seeds.is_empty();
     if needs_key && !has_key {
@@ -58,6 +59,7 @@ pub(super) async fn bind(
     if address.is_ipv4() != wanted.is_ipv4() && wanted.ip() != Ipv6Addr::UNSPECIFIED {
         return Err(input(format!("{wanted} and {address} are of different IP versions")));
     }
+
     if address.ip().is_unspecified() {
         address.set_ip(own_address(wanted, seeds).await.ok_or_else(|| {
             input(format!("other nodes cannot connect to {address}")).with_hint(
@@ -69,6 +71,7 @@ pub(super) async fn bind(
         return Err(input(format!("the seed {seed} cannot reach this node at {address}"))
             .with_hint("listen on this machine's address, or on 0.0.0.0"));
     }
+
     open(wanted, address).await.map_err(|error| {
         input(format!("cannot listen on {wanted}"))
             .with_source(error)
@@ -87,12 +90,14 @@ async fn own_address(listen: SocketAddr, seeds: &[String]) -> Option<IpAddr> {
         if let Some(own) = remote.iter().copied().find_map(route::own_address) {
             return Some(own);
         }
+
         let is_open = listen.ip().is_unspecified() && !seeds.is_empty() && !is_remote;
         match route::own_addresses(listen.ip())[..] {
             [only] if is_open => return Some(only),
             _ if remote.is_empty() && !is_name_missing => return None,
             _ => {}
         }
+
         if !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(
                 "waiting for the name or route of a seed ({}), which shows this node's address; \
@@ -121,6 +126,7 @@ async fn open(wanted: SocketAddr, mut address: SocketAddr) -> io::Result<Sockets
             udp => break (tcp, udp?),
         }
     };
+
     if address.port() == 0 {
         address.set_port(tcp.local_addr()?.port());
     }
@@ -159,18 +165,21 @@ impl Seeds {
         let usable = async |name: &String| {
             let mut found = resolve(name).await?;
             let is_local = self.own.ip().is_loopback();
-            found.retain(|it| {
-                it.is_ipv4() == self.own.is_ipv4() && (it.ip().is_loopback() || !is_local)
+            found.retain(|address| {
+                address.is_ipv4() == self.own.is_ipv4() && (address.ip().is_loopback() || !is_local)
             });
-            match found.is_empty() {
-                true => Err(input(format!("{name} has no address that {} can reach", self.own))),
-                false => Ok(found),
+            if found.is_empty() {
+                Err(input(format!("{name} has no address that {} can reach", self.own)))
+            } else {
+                Ok(found)
             }
         };
+
         let results = join_all(self.names.iter().map(usable)).await;
-        let problem = results.iter().find_map(|it| it.clone().err());
+        let problem = results.iter().find_map(|result| result.clone().err());
+
         let mut all = Vec::from_iter(results.into_iter().flatten().flatten());
-        all.retain(|it| *it != self.own);
+        all.retain(|address| *address != self.own);
         rand::seq::SliceRandom::shuffle(&mut all[..], &mut rand::rng());
         all.truncate(SEEDS_MAX);
         (all, problem)
@@ -180,10 +189,12 @@ impl Seeds {
 /// Returns at least one address, those of IPv4 first.
 pub(super) async fn resolve(text: &str) -> Result<Vec<SocketAddr>, Error> {
     require_port(text)?;
-    let found =
-        timeout(LOOKUP_TIMEOUT, lookup_host(text)).await.unwrap_or_else(|it| Err(it.into()));
+    let found = timeout(LOOKUP_TIMEOUT, lookup_host(text))
+        .await
+        .unwrap_or_else(|elapsed| Err(elapsed.into()));
     let unknown = || Error::new(ErrorKind::Unreachable, format!("cannot look up {text:?}"));
     let mut found = Vec::from_iter(found.map_err(|error| unknown().with_source(error))?);
+
     found.sort_by_key(SocketAddr::is_ipv6);
     if found.is_empty() { Err(unknown()) } else { Ok(found) }
 }
@@ -193,11 +204,14 @@ async fn first_address(text: &str) -> Result<SocketAddr, Error> {
 }
 
 fn require_port(text: &str) -> Result<(), Error> {
-    let is_host = |it: &str| {
-        !it.is_empty() && it.bytes().all(|it| it.is_ascii_alphanumeric() || b".-_".contains(&it))
+    let is_host = |host: &str| {
+        !host.is_empty()
+            && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
     };
-    let is_named =
-        text.split_once(':').is_some_and(|it| is_host(it.0) && it.1.parse::<u16>().is_ok());
+    let is_named = text
+        .split_once(':')
+        .is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok());
+
     if is_named || text.parse::<SocketAddr>().is_ok() {
         return Ok(());
     }

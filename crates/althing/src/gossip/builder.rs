@@ -17,7 +17,7 @@ use crate::{Error, ErrorKind};
 
 const PROBE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(60);
-/// The probe intervals that a join waits for the fate of an earlier node with its name.
+/// How many probe intervals a joining node waits until an earlier node with its name is found dead.
 const NAME_PROBES: u32 = 60;
 
 /// The settings of a node. [`Gossip::builder`] creates them.
@@ -35,10 +35,15 @@ pub struct Builder {
 
 impl Builder {
     pub(super) fn new(name: String, listen: String) -> Self {
-        let seeds = Vec::new();
-        let tags = Vec::new();
-        let probe_interval = Duration::from_secs(1);
-        Self { name, listen, advertise: None, seeds, tags, keys: None, probe_interval }
+        Self {
+            name,
+            listen,
+            advertise: None,
+            seeds: Vec::new(),
+            tags: Vec::new(),
+            keys: None,
+            probe_interval: Duration::from_secs(1),
+        }
     }
 
     /// Adds the `HOST:PORT` of a node to join. A name stands for all of its addresses, and is
@@ -83,12 +88,16 @@ impl Builder {
         if !(PROBE_INTERVAL_MIN..=PROBE_INTERVAL_MAX).contains(&probe_interval) {
             return Err(Error::new(ErrorKind::Input, "a probe interval is from 50 ms to a minute"));
         }
+
         let name = Name::new(&name).map_err(invalid)?;
         let none = Tags::default();
-        let tags = none.changed(tags.iter().map(|it| (&*it.0, Some(&*it.1)))).map_err(invalid)?;
+        let changes = tags.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
+        let tags = none.changed(changes).map_err(invalid)?;
+
         let sockets = address::bind(&listen, advertise.as_deref(), &seeds, keys.is_some()).await?;
         let address = sockets.address;
         let seeds = Seeds::new(seeds, sockets.address);
+
         let unix_millis = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
         let random = Random::new(rand::random());
         let start = Start { name: name.clone(), address, tags, unix_millis, random };
@@ -96,12 +105,16 @@ impl Builder {
         if advertise.is_some() {
             sockets.require_own_address(&keys).await?;
         }
+
         let (driver, task) = Driver::spawn(start, sockets, seeds.clone(), keys, probe_interval);
         let gossip = Gossip { driver, task, ring: Mutex::new(None) };
-        gossip.meet(&seeds).await?;
+        gossip.contact_seeds(&seeds).await?;
+
         // The earlier node may be the former life of this one, whose death is still unknown.
         let has_name = |list: &Vec<Member>| {
-            std::future::ready(list.iter().any(|it| it.name == name && it.address == address))
+            std::future::ready(
+                list.iter().any(|member| member.name == name && member.address == address),
+            )
         };
         let mut lists = gossip.driver.lists().filter(has_name);
         match timeout(probe_interval * NAME_PROBES, lists.next()).await {
@@ -112,16 +125,18 @@ impl Builder {
 }
 
 impl Gossip {
-    async fn meet(&self, seeds: &Seeds) -> Result<(), Error> {
+    async fn contact_seeds(&self, seeds: &Seeds) -> Result<(), Error> {
         let (addresses, mut problem) = seeds.resolve().await;
         let exchanges = addresses.into_iter().map(|seed| self.driver.exchange(seed));
         let mut exchanges = FuturesUnordered::from_iter(exchanges);
         let is_refusal =
-            |it: &Error| matches!(it.kind(), ErrorKind::Denied | ErrorKind::Unsupported);
+            |error: &Error| matches!(error.kind(), ErrorKind::Denied | ErrorKind::Unsupported);
+
         while let Some(result) = exchanges.next().await {
             let Err(error) = result else { return Ok(()) };
             problem = problem.filter(is_refusal).or(Some(error));
         }
+
         match problem {
             Some(error) if is_refusal(&error) => return Err(error),
             Some(error) => tracing::warn!("no seed answers, and this node goes on trying: {error}"),

@@ -26,15 +26,15 @@ const EXCHANGES_MAX: usize = 8;
 const DRAIN_MAX: usize = 1024;
 /// The probe intervals between two lookups of the seeds.
 const LOOKUP_PROBES: u32 = 5;
-/// The ticks among members, without any datagram, after which the node warns.
-const DEAF_TICKS: u32 = 10 * TICKS_PER_PROBE;
+/// After this many ticks without a datagram, a node that knows other members warns.
+const SILENT_TICKS: u32 = 10 * TICKS_PER_PROBE;
 /// The least time between two warnings about senders without the key.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Driver {
     pub(super) address: SocketAddr,
     pub(super) keys: Mutex<Keys>,
-    /// That of the node, or `u64::MAX` once it has stopped.
+    /// The revision of the node's members, or [`STOPPED`].
     pub(super) revision: watch::Sender<u64>,
     node: Mutex<Node>,
     /// It is closed with the node, although watches can keep the driver.
@@ -68,6 +68,7 @@ impl Driver {
             failure: watch::Sender::new(None),
             last_warning: Mutex::new(None),
         });
+
         let running = Running(driver.clone());
         let lookup_pause = probe_interval * LOOKUP_PROBES;
         let task = althing_spawn::task(async move {
@@ -99,11 +100,13 @@ impl Driver {
                 }
             }
         }
-        let advance = |it: &mut u64| {
-            *it < node.revision() && {
-                *it = node.revision();
-                true
+
+        let advance = |published: &mut u64| {
+            let is_newer = *published < node.revision();
+            if is_newer {
+                *published = node.revision();
             }
+            is_newer
         };
         self.revision.send_if_modified(advance);
         value
@@ -120,7 +123,10 @@ impl Driver {
         revision.mark_changed();
         let next = |(driver, mut revision): (Arc<Self>, watch::Receiver<u64>)| async move {
             revision.changed().await.ok()?;
-            Some((Some(driver.members()).filter(|it| !it.is_empty())?, (driver, revision)))
+            Some((
+                Some(driver.members()).filter(|members| !members.is_empty())?,
+                (driver, revision),
+            ))
         };
         stream::unfold((self.clone(), revision), next).fuse().boxed()
     }
@@ -149,14 +155,14 @@ impl Driver {
 
     /// Waits until the node has stopped by itself, and has told the others.
     pub(super) async fn failure(&self) -> Error {
-        let _ = self.revision.subscribe().wait_for(|it| *it == STOPPED).await;
+        let _ = self.revision.subscribe().wait_for(|revision| *revision == STOPPED).await;
         let stopped = || Error::new(ErrorKind::Lost, "the runtime of this node has shut down");
         self.failure.borrow().clone().unwrap_or_else(stopped)
     }
 
-    pub(super) fn note_stranger(&self, peer: SocketAddr) {
+    pub(super) fn warn_of_unknown_peer(&self, peer: SocketAddr) {
         let mut last = self.last_warning.lock();
-        if last.is_none_or(|it| it.elapsed() > WARNING_INTERVAL) {
+        if last.is_none_or(|time| time.elapsed() > WARNING_INTERVAL) {
             *last = Some(Instant::now());
             tracing::warn!("ignoring {peer}: it has another key or version, or is no gossip node");
         }
@@ -165,27 +171,30 @@ impl Driver {
     /// Passes datagrams and ticks to the node until it has left.
     async fn run(&self, socket: tokio::net::UdpSocket, tick: Duration) {
         let mut ticks = interval(tick);
-        let mut deaf_ticks = 0_u32;
+        let mut silent_ticks = 0_u32;
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut buffer = [0; Datagram::BYTES_MAX + OVERHEAD];
+
         while !self.node.lock().has_left() {
             let is_tick = tokio::select! {
                 _ = ticks.tick() => true,
                 _ = socket.readable() => false,
             };
+
             // After a pause, the answers in the socket count before the time does.
             let received = std::iter::from_fn(|| {
                 let (length, source) = socket.try_recv_from(&mut buffer).ok()?;
                 Some(self.receive(&buffer[..length], source))
             });
             if received.take(DRAIN_MAX).filter(|is_valid| *is_valid).count() > 0 {
-                deaf_ticks = 0;
+                silent_ticks = 0;
             }
+
             if is_tick {
                 self.call(Node::tick);
-                deaf_ticks = deaf_ticks.saturating_add((!self.node.lock().is_alone()).into());
-                if deaf_ticks == DEAF_TICKS {
-                    deaf_ticks += 1;
+                silent_ticks = silent_ticks.saturating_add((!self.node.lock().is_alone()).into());
+                if silent_ticks == SILENT_TICKS {
+                    silent_ticks += 1;
                     tracing::warn!("no datagram arrives; check that UDP reaches {}", self.address);
                 }
             }
@@ -197,9 +206,10 @@ impl Driver {
     /// Returns whether the bytes are a datagram of this cluster.
     fn receive(&self, bytes: &[u8], source: SocketAddr) -> bool {
         let opened = self.keys.lock().open(PROTOCOL, bytes);
-        let datagram = opened.and_then(|it| Datagram::decode(&mut Reader::new(&it.0)).ok());
+        let datagram =
+            opened.and_then(|(bytes, _)| Datagram::decode(&mut Reader::new(&bytes)).ok());
         let Some(datagram) = datagram else {
-            self.note_stranger(source);
+            self.warn_of_unknown_peer(source);
             return false;
         };
         self.call(|node, now| node.receive(datagram, now));
@@ -215,7 +225,7 @@ impl Driver {
     async fn run_exchanges(&self, mut wanted: mpsc::Receiver<SocketAddr>) {
         let exchange = |peer| async move {
             match self.exchange(peer).await {
-                Err(error) if error.kind() == ErrorKind::Denied => self.note_stranger(peer),
+                Err(error) if error.kind() == ErrorKind::Denied => self.warn_of_unknown_peer(peer),
                 Err(error) => tracing::debug!("cannot exchange the members: {error}"),
                 Ok(()) => {}
             }

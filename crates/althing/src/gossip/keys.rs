@@ -13,7 +13,7 @@ pub(super) const HINT: &str = "make one with `head -c 32 /dev/urandom | base64`,
 /// What sealing adds: a nonce and a tag.
 pub(super) const OVERHEAD: usize = NONCE_LEN + 16;
 const KEY_BYTES_MIN: usize = 16;
-/// Each key is tried on each datagram.
+/// Maximum number of keys. Each is tried on each datagram.
 const KEYS_MAX: usize = 8;
 
 /// One key or several. The first encrypts, and all decrypt.
@@ -29,17 +29,19 @@ impl Keys {
     pub fn parse(text: &str) -> Result<Self, Error> {
         let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']);
         let words = lines.flat_map(|line| {
-            let words = line.split(|it: char| it.is_whitespace() || it == ',');
-            words.filter(|it| !it.is_empty()).take_while(|it| !it.starts_with('#'))
+            let words = line.split(|character: char| character.is_whitespace() || character == ',');
+            words.filter(|word| !word.is_empty()).take_while(|word| !word.starts_with('#'))
         });
+
         let words = Vec::from_iter(words);
+
         let problem = match words.len() {
             0 => "there is no key",
             count if count > KEYS_MAX => "there are more than 8 keys",
-            _ if words.iter().any(|it| it.contains(['"', '\'', '[', ']'])) => {
+            _ if words.iter().any(|word| word.contains(['"', '\'', '[', ']'])) => {
                 "a key has quotes or brackets"
             }
-            _ if words.iter().any(|it| it.len() < KEY_BYTES_MIN) => {
+            _ if words.iter().any(|word| word.len() < KEY_BYTES_MIN) => {
                 "a key has fewer than 16 bytes; each word and line is one"
             }
             _ => return Ok(Self(words.into_iter().map(derive).collect())),

@@ -21,7 +21,7 @@ use crate::{Error, ErrorKind};
 pub(super) const PROTOCOL: &[u8; 16] = b"althing gossip 1";
 /// The time for one request or exchange.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
-/// All that a caller without the key can make a node hold.
+/// Maximum size of a request. It bounds the memory that a caller without the key can take.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 
 /// The first frame of a caller.
@@ -57,6 +57,7 @@ impl Link {
                 .with_source(error)
                 .with_hint("check that `althing gossip join` listens there")
         })?;
+
         let mut link = Self::greet(stream, peer, keys).await?;
         link.send(|writer| request.encode(writer)).await.map(|()| link)
     }
@@ -67,7 +68,7 @@ impl Link {
     ) -> Result<(Self, Request), Error> {
         let mut link = Self::greet(stream, peer, keys).await?;
         let request = link.receive_at_most(REQUEST_BYTES_MAX, Request::decode).await;
-        if request.as_ref().is_err_and(|it| it.kind() == ErrorKind::Denied) {
+        if request.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied) {
             let _ = link.stream.write_u32(0).await;
         }
         Ok((link, request?))
@@ -76,12 +77,14 @@ impl Link {
     async fn greet(mut stream: TcpStream, peer: SocketAddr, keys: Keys) -> Result<Self, Error> {
         let own = rand::random::<[u8; 16]>();
         let mut theirs = [[0; 16]; 2];
+
         let exchange = async {
             stream.set_nodelay(true)?;
             stream.write_all([*PROTOCOL, own].as_flattened()).await?;
             stream.read_exact(theirs.as_flattened_mut()).await
         };
         let result = exchange.await;
+
         let what = match theirs {
             [name, _] if name[..15] != PROTOCOL[..15] && name != [0; 16] => "is no gossip node",
             _ if result.is_err() => return Err(broken(peer, io::ErrorKind::UnexpectedEof.into())),
@@ -94,6 +97,7 @@ impl Link {
                 return Ok(Self { stream, peer, keys, sending, receiving });
             }
         };
+
         Err(Error::new(ErrorKind::Unsupported, format!("{peer} {what}"))
             .with_hint("pass the address of an `althing gossip join` of this version"))
     }
@@ -111,6 +115,7 @@ impl Link {
     async fn receive_at_most<T>(&mut self, max: usize, decode: Decode<T>) -> Result<T, Error> {
         let peer = self.peer;
         let mut sealed = Vec::new();
+
         let read = async {
             let length = self.stream.read_u32().await? as usize;
             let mut frame = (&mut self.stream).take(length.min(max) as u64);
@@ -118,12 +123,14 @@ impl Link {
             if is_whole { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
         };
         read.await.map_err(|error| broken(peer, error))?;
+
         let opened = self.keys.open(&next_context(&mut self.receiving), &sealed);
         let (bytes, key) = opened.ok_or_else(|| {
             Error::new(ErrorKind::Denied, format!("{peer} does not have the same key")).with_hint(
                 "set ALTHING_GOSSIP_KEY or --key-file as for that node; the first key counts",
             )
         })?;
+
         self.keys = key;
         decode(&mut Reader::new(&bytes)).map_err(|error| {
             Error::new(ErrorKind::Server, format!("{peer} has sent nonsense")).with_source(error)

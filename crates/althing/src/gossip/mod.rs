@@ -68,7 +68,7 @@ impl Gossip {
     /// this node has [failed](Self::failed).
     pub fn members(&self) -> Vec<Member> {
         let mut members = self.all_members();
-        members.retain(|it| it.status == Status::Alive);
+        members.retain(|member| member.status == Status::Alive);
         members
     }
 
@@ -82,9 +82,10 @@ impl Gossip {
     pub fn ring(&self) -> Arc<Ring<String>> {
         let mut cached = self.ring.lock();
         let revision = *self.driver.revision.borrow();
-        cached.take_if(|it| it.0 != revision);
+        cached.take_if(|(built_at, _)| *built_at != revision);
+
         let build = || {
-            let names = self.members().into_iter().map(|it| it.name.to_string());
+            let names = self.members().into_iter().map(|member| member.name.to_string());
             (revision, Arc::new(Ring::new(names).expect("the names are few and distinct")))
         };
         cached.get_or_insert_with(build).1.clone()
@@ -139,7 +140,7 @@ impl fmt::Debug for Gossip {
     }
 }
 
-/// Returns the events that lead to `list`, which then is the one `before`.
+/// Returns the events that lead from `before` to `list`, and stores `list` in `before`.
 fn advance(before: &mut Vec<Member>, list: Vec<Member>) -> Vec<Event> {
     althing_gossip::events(&std::mem::replace(before, list), before)
 }

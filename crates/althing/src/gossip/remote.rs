@@ -43,7 +43,7 @@ impl Remote {
     /// The node does not answer, or has other keys.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         let members = self.all_members().await?.into_iter();
-        Ok(members.filter(|it| it.status == Status::Alive).collect())
+        Ok(members.filter(|member| member.status == Status::Alive).collect())
     }
 
     /// Returns [all of its members](super::Gossip::all_members).
@@ -66,6 +66,7 @@ impl Remote {
         let later = stream::try_unfold(link, move |mut link| async move {
             Ok(Some((within(silence, peer, link.receive(decode_members)).await?, link)))
         });
+
         let mut before = Vec::new();
         let events = move |list| stream::iter(advance(&mut before, list)).map(Ok);
         Ok(stream::iter([Ok::<_, Error>(first)]).chain(later).map_ok(events).try_flatten().boxed())
@@ -84,17 +85,23 @@ impl Remote {
         Tags::default().changed(changes.iter().copied()).map_err(invalid)?;
         let owned = changes.iter().map(|(key, value)| ((*key).into(), value.map(Into::into)));
         let request = Request::ChangeTags(owned.collect());
+
         let peers = address::resolve(&self.address).await?;
-        if peers.iter().any(|it| it.is_ipv4() == peers[0].is_ipv4() && *it != peers[0]) {
+        if peers.iter().any(|peer| peer.is_ipv4() == peers[0].is_ipv4() && *peer != peers[0]) {
             let message = format!("{} has several addresses, and tags belong to one", self.address);
             return Err(Error::new(ErrorKind::Input, message).with_hint("pass that node's address"));
         }
+
         let (mut link, peer) =
             self.first(peers, |peer| Link::call(peer, self.keys.clone(), &request)).await?;
-        let decode = |reader: &mut Reader<'_>| match reader.bool()? {
-            true => Member::decode(reader).map(Ok),
-            false => reader.string(reader.remaining()).map(Err),
+        let decode = |reader: &mut Reader<'_>| {
+            if reader.bool()? {
+                Member::decode(reader).map(Ok)
+            } else {
+                reader.string(reader.remaining()).map(Err)
+            }
         };
+
         match within(self.timeout, peer, link.receive(decode)).await {
             Ok(answer) => answer.map_err(|reason| Error::new(ErrorKind::Input, reason)),
             Err(error) if error.kind() == ErrorKind::Denied => Err(error),

@@ -18,31 +18,32 @@ use super::driver::Driver;
 use super::link::{Link, Request, TIMEOUT, within};
 use crate::{Error, ErrorKind};
 
-/// Of the connections that have shown no key yet, a further one ends the oldest.
-const STRANGERS_MAX: usize = 128;
+/// Maximum number of connections that have shown no key yet. A further one ends the oldest.
+const UNAUTHENTICATED_MAX: usize = 128;
 /// Maximum number of requests in progress, which are mostly watches.
 const REQUESTS_MAX: usize = 256;
 /// The least time between two lists for one watch, and between two failed accepts.
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn accept(driver: &Arc<Driver>, listener: TcpListener) -> Infallible {
-    let mut strangers = JoinSet::new();
+    let mut unauthenticated = JoinSet::new();
     let mut requests = JoinSet::new();
     let mut oldest_first = VecDeque::<AbortHandle>::new();
+
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok(connection) => {
-                    oldest_first.retain(|it| !it.is_finished());
-                    if oldest_first.len() >= STRANGERS_MAX {
-                        oldest_first.pop_front().inspect(|it| it.abort());
+                    oldest_first.retain(|task| !task.is_finished());
+                    if oldest_first.len() >= UNAUTHENTICATED_MAX {
+                        oldest_first.pop_front().inspect(|task| task.abort());
                     }
-                    let admission = strangers.spawn_boxed(admit(driver.clone(), connection));
+                    let admission = unauthenticated.spawn_boxed(admit(driver.clone(), connection));
                     oldest_first.push_back(admission);
                 }
                 Err(_) => sleep(PAUSE).await,
             },
-            Some(admitted) = strangers.join_next() => {
+            Some(admitted) = unauthenticated.join_next() => {
                 if let (Ok(Some(call)), ..REQUESTS_MAX) = (admitted, requests.len()) {
                     requests.spawn_boxed(answer(driver.clone(), call));
                 }
@@ -57,9 +58,10 @@ type Call = (Link, Request, SocketAddr);
 async fn admit(driver: Arc<Driver>, connection: (TcpStream, SocketAddr)) -> Option<Call> {
     let peer = connection.1;
     let keys = driver.keys.lock().clone();
+
     let answered = within(TIMEOUT, peer, Link::answer(connection, keys)).await;
-    if answered.as_ref().is_err_and(|it| it.kind() == ErrorKind::Denied) {
-        driver.note_stranger(peer);
+    if answered.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied) {
+        driver.warn_of_unknown_peer(peer);
     }
     answered.ok().map(|(link, request)| (link, request, peer))
 }
@@ -87,7 +89,8 @@ async fn answer(driver: Arc<Driver>, (mut link, request, peer): Call) -> Result<
             Ok(())
         }
         Request::ChangeTags(changes) => {
-            let changes = Vec::from_iter(changes.iter().map(|it| (&*it.0, it.1.as_deref())));
+            let changes =
+                Vec::from_iter(changes.iter().map(|(key, value)| (&**key, value.as_deref())));
             let result = driver.change_tags(&changes);
             let send = link.send(|writer| {
                 writer.bool(result.is_ok());
@@ -106,5 +109,6 @@ async fn send_members(link: &mut Link, peer: SocketAddr, list: Vec<Member>) -> R
     if list.is_empty() {
         return Err(Error::new(ErrorKind::Lost, "the node has stopped"));
     }
-    within(TIMEOUT, peer, link.send(|writer| list.iter().for_each(|it| it.encode(writer)))).await
+    within(TIMEOUT, peer, link.send(|writer| list.iter().for_each(|member| member.encode(writer))))
+        .await
 }

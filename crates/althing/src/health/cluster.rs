@@ -8,12 +8,14 @@ use crate::cluster::Node;
 
 /// The number of unapplied entries from which a node is behind.
 const LAG_MAX: u64 = 1000;
-/// One sample can be large only because the nodes were asked at different moments.
+/// How long a node must lag. A single sample can be large because the nodes were asked at different
+/// moments.
 const LAG_TIME: Duration = Duration::from_secs(1);
 
 pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let mut report = Report::default();
     let status = health.cluster()?.status().await?;
+
     if status.leader.is_none() {
         report.findings.push(Finding::new(Problem::NoLeader, ""));
     }
@@ -21,6 +23,7 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
         let problem = if kind == "NOSPACE" { Problem::NoSpace } else { Problem::Corrupt };
         report.findings.push(Finding::new(problem, name));
     }
+
     let mut commit = 0;
     for Node { id, name, report: answer, .. } in &status.nodes {
         report.measure(Metric::NodeUp, &[("node", name)], answer.is_ok());
@@ -37,8 +40,9 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
                 continue;
             }
         };
+
         commit = commit.max(node.commit);
-        if node.quota.is_some_and(|it| node.bytes > it / 5 * 4) {
+        if node.quota.is_some_and(|quota| node.bytes > quota / 5 * 4) {
             report.findings.push(Finding::new(Problem::LowSpace, name));
         }
         match health.memory.lasting(Problem::NodeBehind, name.clone(), node.lag > LAG_MAX) {
@@ -50,6 +54,7 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
             behind => report.is_provisional |= behind.is_some(),
         }
     }
+
     report.measure(Metric::Commit, &[], commit);
     Ok(report)
 }

@@ -7,29 +7,34 @@ use crate::engine::{Obstruction, Reach, Weakness};
 use crate::{Error, ErrorKind};
 use althing_client::is_accepted;
 
-/// Maintenance can lock a table for a moment.
-const SECOND_LOOK: Duration = Duration::from_millis(200);
+/// How long to wait before blocked writes are checked again. Maintenance can lock a table for a
+/// moment.
+const RECHECK_DELAY: Duration = Duration::from_millis(200);
 
 pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let mut report = Report::default();
     let is_new = health.connected().is_none();
     let althing = health.althing().await?;
+
     let start = tokio::time::Instant::now();
     let mut obstruction = althing.engine().obstruction().await?;
-    if matches!(obstruction, Some(Obstruction::Blocked(_))) && start.elapsed() < SECOND_LOOK {
-        tokio::time::sleep(SECOND_LOOK).await;
+    if matches!(obstruction, Some(Obstruction::Blocked(_))) && start.elapsed() < RECHECK_DELAY {
+        tokio::time::sleep(RECHECK_DELAY).await;
         obstruction = althing.engine().obstruction().await?;
     }
+
     let accepted = health.scope.engine.clone().take_accepted().to_owned();
-    report.findings.extend(obstruction.map(|it| finding_of(it, &accepted)));
+    report.findings.extend(obstruction.map(|obstruction| finding_of(obstruction, &accepted)));
     if !report.is_healthy() {
         return Ok(report);
     }
+
     if let Err(error) = althing.kv().get("althing/health").await
         && !matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::Denied)
     {
         return Err(error);
     }
+
     let ask = weaknesses(health, is_new);
     for Weakness { word, found, remedy, is_grave } in
         &health.memory.weaknesses.get(String::new(), health.scope.thresholds.wait, ask).await?
@@ -61,8 +66,9 @@ async fn weaknesses(health: &Health, is_new: bool) -> Result<Vec<Weakness>, Erro
     {
         althing = health.connect().await?;
     }
+
     // The check of the queues reports it if they cannot be opened.
     let queues = within(health.scope.timeout / 2, althing.queues()).await;
-    let of_queues = queues.iter().flat_map(|it| &it.guarantees().weaknesses);
+    let of_queues = queues.iter().flat_map(|queues| &queues.guarantees().weaknesses);
     Ok(althing.guarantees().weaknesses.iter().chain(of_queues).cloned().collect())
 }

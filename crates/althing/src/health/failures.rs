@@ -8,11 +8,11 @@ use super::{Age, Finding, Problem, Thresholds};
 use crate::queue::{Cause, Peeked};
 use crate::work::roster::{Entry, Recent};
 
-/// The failures of one message that are no chance.
+/// From this many failures of one message on, the cause is systematic.
 const STREAK: u32 = 5;
-/// The number of failures from which a share of a half is no chance.
+/// From this many failures on, a failure rate of one half is systematic.
 const SEVERAL: usize = 10;
-/// The failures of one message that are no chance if the last was a crash.
+/// Like [`STREAK`], for a message whose last attempt has crashed.
 const CRASHES: u32 = 2;
 
 /// A message, and how many of its attempts have failed.
@@ -31,31 +31,37 @@ pub(super) fn blocker(group: &Group<'_>, blocked: &Peeked) -> String {
         "they are behind an earlier message with the key `{}`",
         key.as_deref().unwrap_or_default()
     );
-    let failed = group.delayed.iter().find(|it| it.message.key == *key && it.is_retrying());
-    text.extend(failed.map(|it| format!(", which is retrying: {}", Cause::of(it))));
+    let failed =
+        group.delayed.iter().find(|peeked| peeked.message.key == *key && peeked.is_retrying());
+    text.extend(failed.map(|peeked| format!(", which is retrying: {}", Cause::of(peeked))));
     text
 }
 
 fn failing(group: &Group<'_>, thresholds: &Thresholds) -> Option<Finding> {
-    let waiting = group.delayed.iter().chain(&group.ready).map(|it| (it, it.attempts));
-    let running = group.leased.iter().map(|it| (it, it.attempts.saturating_sub(1)));
-    let failed = Vec::from_iter(waiting.chain(running).filter(|it| it.1 > 0));
-    let mut causes = Cause::group(failed.iter().map(|it| (Cause::of(it.0), *it)));
+    let waiting = group.delayed.iter().chain(&group.ready).map(|peeked| (peeked, peeked.attempts));
+    let running = group.leased.iter().map(|peeked| (peeked, peeked.attempts.saturating_sub(1)));
+    let failed = Vec::from_iter(waiting.chain(running).filter(|(_, failures)| *failures > 0));
+
+    let mut causes = Cause::group(failed.iter().map(|failed| (Cause::of(failed.0), *failed)));
     let is_systematic = |(cause, alike): &(Cause, Vec<Failed<'_>>)| {
-        let repeated = alike.iter().filter(|it| it.1 > 1).count();
+        let repeated = alike.iter().filter(|(_, failures)| *failures > 1).count();
         let has_lasted = alike.len() as u64 > group.counts.done
-            || oldest(alike).is_some_and(|it| it.duration() >= thresholds.wait);
-        alike.iter().any(|it| it.1 >= STREAK || it.1 >= CRASHES && has_crashed(group, it))
+            || oldest(alike).is_some_and(|age| age.duration() >= thresholds.wait);
+        let is_stuck = |failed @ (_, failures): &Failed<'_>| {
+            *failures >= STREAK || *failures >= CRASHES && has_crashed(group, failed)
+        };
+        alike.iter().any(is_stuck)
             || repeated >= SEVERAL && 2 * repeated >= alike.len()
-            || match testimony(group, cause.task.as_deref()) {
-                Testimony::Fails(_) => true,
-                Testimony::Works => false,
-                Testimony::None => alike.len() >= SEVERAL && has_lasted,
+            || match worker_reports(group, cause.task.as_deref()) {
+                WorkerReports::Fails(_) => true,
+                WorkerReports::Works => false,
+                WorkerReports::None => alike.len() >= SEVERAL && has_lasted,
             }
     };
-    causes.sort_by_cached_key(|it| !is_systematic(it));
-    let example = causes.first().filter(|it| is_systematic(it));
-    let finding = group.finding(Problem::QueueFailing, example.map(|it| it.1[0].0));
+
+    causes.sort_by_cached_key(|cause| !is_systematic(cause));
+    let example = causes.first().filter(|cause| is_systematic(cause));
+    let finding = group.finding(Problem::QueueFailing, example.map(|(_, alike)| alike[0].0));
     let (task, mut finding) = match example {
         Some((cause, _)) => (
             cause.task.clone(),
@@ -63,20 +69,22 @@ fn failing(group: &Group<'_>, thresholds: &Thresholds) -> Option<Finding> {
         ),
         // A retry that is due waits behind the whole backlog.
         None if group.counts.ready > group.ready.len() as u64 => {
-            let fails =
-                |it: &&Recent| matches!(testimony(group, it.task.as_deref()), Testimony::Fails(_));
+            let fails = |recent: &&Recent| {
+                matches!(worker_reports(group, recent.task.as_deref()), WorkerReports::Fails(_))
+            };
             let worst = recent(group)
-                .map(|it| it.1)
-                .filter(|it| it.failed > 0)
+                .map(|(_, recent)| recent)
+                .filter(|recent| recent.failed > 0)
                 .filter(fails)
-                .max_by_key(|it| it.failed)?;
+                .max_by_key(|recent| recent.failed)?;
             let cause = Cause::new(worst.task.clone(), worst.reason.as_ref()?);
             (worst.task.clone(), finding.count(worst.failed).cause(cause.to_string()))
         }
         None => return None,
     };
-    if let (Testimony::Fails(Some(worker)), Some(cause)) =
-        (testimony(group, task.as_deref()), &mut finding.cause)
+
+    if let (WorkerReports::Fails(Some(worker)), Some(cause)) =
+        (worker_reports(group, task.as_deref()), &mut finding.cause)
     {
         *cause += &format!("; it fails on {worker}, and works on others");
     }
@@ -84,7 +92,7 @@ fn failing(group: &Group<'_>, thresholds: &Thresholds) -> Option<Finding> {
 }
 
 /// What the live workers say of a task.
-enum Testimony {
+enum WorkerReports {
     /// With one of the workers, if only some fail.
     Fails(Option<String>),
     Works,
@@ -92,55 +100,69 @@ enum Testimony {
     None,
 }
 
-fn testimony(group: &Group<'_>, task: Option<&str>) -> Testimony {
-    let all = Vec::from_iter(
-        recent(group).filter(|it| it.1.task.is_none() || it.1.task.as_deref() == task),
-    );
-    let sum = |count: fn(&Recent) -> u32| all.iter().map(|it| count(it.1) as usize).sum::<usize>();
-    let works = |it: &Recent| it.done > it.failed && it.streak == 0;
-    let fails = |it: &Recent| {
-        it.streak as usize >= SEVERAL || it.failed as usize >= SEVERAL && it.failed >= it.done
+fn worker_reports(group: &Group<'_>, task: Option<&str>) -> WorkerReports {
+    let is_of_task = |recent: &Recent| recent.task.is_none() || recent.task.as_deref() == task;
+    let all = Vec::from_iter(recent(group).filter(|(_, recent)| is_of_task(recent)));
+    let sum = |count: fn(&Recent) -> u32| {
+        all.iter().map(|(_, recent)| count(recent) as usize).sum::<usize>()
     };
-    if let Some((worker, _)) = all.iter().find(|it| fails(it.1)) {
-        Testimony::Fails(all.iter().any(|it| works(it.1)).then(|| worker.name()))
-    } else if sum(|it| it.streak) >= SEVERAL && 2 * sum(|it| it.streak.min(1)) > all.len() {
-        Testimony::Fails(None)
-    } else if sum(|it| it.done) > sum(|it| it.failed) {
-        Testimony::Works
+
+    let works = |recent: &Recent| recent.done > recent.failed && recent.streak == 0;
+    let fails = |recent: &Recent| {
+        recent.streak as usize >= SEVERAL
+            || recent.failed as usize >= SEVERAL && recent.failed >= recent.done
+    };
+
+    if let Some((worker, _)) = all.iter().find(|(_, recent)| fails(recent)) {
+        WorkerReports::Fails(all.iter().any(|(_, recent)| works(recent)).then(|| worker.name()))
+    } else if sum(|recent| recent.streak) >= SEVERAL
+        && 2 * sum(|recent| recent.streak.min(1)) > all.len()
+    {
+        WorkerReports::Fails(None)
+    } else if sum(|recent| recent.done) > sum(|recent| recent.failed) {
+        WorkerReports::Works
     } else {
-        Testimony::None
+        WorkerReports::None
     }
 }
 
 fn recent<'a>(group: &'a Group<'_>) -> impl Iterator<Item = (&'a Entry, &'a Recent)> {
     let name = group.name.to_string();
     let of_worker = |worker: &'a Entry| {
-        worker.sources.iter().flat_map(|it| &it.recent).map(move |it| (worker, it))
+        worker.sources.iter().flat_map(|source| &source.recent).map(move |recent| (worker, recent))
     };
-    group.workers.iter().flatten().copied().flat_map(of_worker).filter(move |it| it.1.group == name)
+    group
+        .workers
+        .iter()
+        .flatten()
+        .copied()
+        .flat_map(of_worker)
+        .filter(move |(_, recent)| recent.group == name)
 }
 
-/// A failure leaves its error, unless the worker has died or is old. Only the latter sets a delay.
+/// Returns whether the last failure of a message was a crash. A crash records no error. Neither
+/// does a worker of an old release, but that one delays the retry.
 fn has_crashed(group: &Group<'_>, &(peeked, failures): &Failed<'_>) -> bool {
-    peeked
-        .attempt
-        .as_ref()
-        .is_none_or(|it| it.number < failures || it.number == failures && it.error.is_none())
-        && !group.delayed.contains(peeked)
+    peeked.attempt.as_ref().is_none_or(|record| {
+        record.number < failures || record.number == failures && record.error.is_none()
+    }) && !group.delayed.contains(peeked)
 }
 
-/// Only the last attempt of each message has a record.
+/// Returns a lower bound for the age of the failures. Only the last attempt of each message has a
+/// record.
 fn oldest(failed: &[Failed<'_>]) -> Option<Age> {
-    let start = failed.iter().filter_map(|it| Some(it.0.attempt.as_ref()?.start)).min()?;
+    let start =
+        failed.iter().filter_map(|(peeked, _)| Some(peeked.attempt.as_ref()?.start)).min()?;
     Some(Age::AtLeast(Age::since(start).duration()))
 }
 
 fn unknown_tasks(group: &Group<'_>) -> Option<Finding> {
-    let postponed = group.delayed.iter().chain(&group.ready).filter(|it| it.attempt.is_some());
-    let causes =
-        Cause::group(postponed.map(|it| (Cause::of(it), it)).filter(|it| it.0.is_unknown_task()));
+    let postponed =
+        group.delayed.iter().chain(&group.ready).filter(|peeked| peeked.attempt.is_some());
+    let causes = postponed.map(|peeked| (Cause::of(peeked), peeked));
+    let causes = Cause::group(causes.filter(|(cause, _)| cause.is_unknown_task()));
     let (cause, alike) = causes.first()?;
-    let count: usize = causes.iter().map(|it| it.1.len()).sum();
+    let count: usize = causes.iter().map(|(_, alike)| alike.len()).sum();
     Some(
         group
             .finding(Problem::UnknownTask, Some(alike[0]))
@@ -150,13 +172,12 @@ fn unknown_tasks(group: &Group<'_>) -> Option<Finding> {
 }
 
 fn postponed(group: &Group<'_>) -> Option<Finding> {
-    let postponed = group
-        .delayed
-        .iter()
-        .filter(|it| it.attempt.as_ref().is_some_and(|record| record.number > it.attempts));
-    let causes =
-        Cause::group(postponed.map(|it| (Cause::of(it), it)).filter(|it| !it.0.is_unknown_task()));
-    let (cause, alike) = causes.first().filter(|it| it.1.len() >= SEVERAL)?;
+    let postponed = group.delayed.iter().filter(|peeked| {
+        peeked.attempt.as_ref().is_some_and(|record| record.number > peeked.attempts)
+    });
+    let causes = postponed.map(|peeked| (Cause::of(peeked), peeked));
+    let causes = Cause::group(causes.filter(|(cause, _)| !cause.is_unknown_task()));
+    let (cause, alike) = causes.first().filter(|(_, alike)| alike.len() >= SEVERAL)?;
     Some(
         group
             .finding(Problem::Postponed, Some(alike[0]))
@@ -166,8 +187,8 @@ fn postponed(group: &Group<'_>) -> Option<Finding> {
 }
 
 fn dead(group: &Group<'_>) -> Option<Finding> {
-    let causes = Cause::group(group.dead.iter().map(|it| (Cause::of(it), it)));
-    let finding = group.finding(Problem::DeadMessages, causes.first().map(|it| it.1[0]));
-    let age = group.dead.iter().filter_map(|it| it.time).min().map(Age::since);
+    let causes = Cause::group(group.dead.iter().map(|peeked| (Cause::of(peeked), peeked)));
+    let finding = group.finding(Problem::DeadMessages, causes.first().map(|(_, alike)| alike[0]));
+    let age = group.dead.iter().filter_map(|peeked| peeked.time).min().map(Age::since);
     (group.counts.dead > 0).then(|| finding.count(group.counts.dead).commonest(&causes).age(age))
 }

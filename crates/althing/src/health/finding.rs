@@ -82,13 +82,15 @@ impl Finding {
     }
 
     pub(super) fn unreadable(part: Part, name: &str, error: &Error) -> Self {
-        let causes = std::iter::successors(std::error::Error::source(error), |it| it.source());
+        let causes =
+            std::iter::successors(std::error::Error::source(error), |cause| cause.source());
         let root =
-            causes.last().map(ToString::to_string).filter(|it| !error.message().contains(it));
+            causes.last().map(ToString::to_string).filter(|root| !error.message().contains(root));
+
         let mut cause = error.message().to_owned();
-        cause.extend(root.map(|it| format!(": {it}")));
+        cause.extend(root.map(|root| format!(": {root}")));
         cause.extend(
-            error.next_step().and_then(|it| it.lines().next()).map(|it| format!(" ({it})")),
+            error.next_step().and_then(|hint| hint.lines().next()).map(|line| format!(" ({line})")),
         );
         Self { part, ..Self::new(Problem::Unreadable, name).cause(cause) }
     }
@@ -107,8 +109,9 @@ impl Finding {
 
     /// Names the largest of these groups, and its share if there are others.
     pub(super) fn commonest<T>(self, groups: &[(Cause, Vec<T>)]) -> Self {
-        let read: usize = groups.iter().map(|it| it.1.len()).sum();
+        let read: usize = groups.iter().map(|(_, items)| items.len()).sum();
         let Some((cause, items)) = groups.first() else { return self };
+
         let share = match items.len() {
             count if (read as u64) < self.count => format!(" ({count} of the first {read})"),
             count if count < read => format!(" ({count} of {read})"),
@@ -134,8 +137,8 @@ impl Finding {
             "count": self.count,
             "summary": self.summary(),
             "cause": self.cause,
-            "age_seconds": self.age.map(|it| it.duration().as_secs()),
-            "message_id": self.message.as_ref().map(|it| &it.1),
+            "age_seconds": self.age.map(|age| age.duration().as_secs()),
+            "message_id": self.message.as_ref().map(|(_, id)| id),
             "runbook": self.problem.runbook(),
         })
     }
@@ -144,7 +147,7 @@ impl Finding {
 impl Report {
     /// Returns the document of `althing doctor -o json`.
     pub fn to_json(&self) -> Value {
-        let words = |parts: &[Part]| Vec::from_iter(parts.iter().map(|it| it.word()));
+        let words = |parts: &[Part]| Vec::from_iter(parts.iter().map(|part| part.word()));
         json!({
             "healthy": self.is_healthy(),
             "findings": Vec::from_iter(self.findings.iter().map(Finding::to_json)),

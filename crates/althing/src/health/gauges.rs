@@ -70,15 +70,17 @@ metrics! {
 impl Report {
     /// Returns the figures of one metric.
     pub fn gauges_of(&self, metric: Metric) -> impl Iterator<Item = &Gauge> {
-        self.gauges.iter().filter(move |it| it.metric == metric)
+        self.gauges.iter().filter(move |gauge| gauge.metric == metric)
     }
 
     /// Adds up those with one of these values of the label `state`, or all if none is given.
     pub fn sum(&self, metric: Metric, states: &[&str]) -> u64 {
-        let is_meant = |it: &(&str, String)| it.0 == "state" && states.contains(&&*it.1);
-        let meant =
-            self.gauges_of(metric).filter(|it| states.is_empty() || it.labels.iter().any(is_meant));
-        meant.map(|it| it.value).sum()
+        let is_meant =
+            |(name, value): &(&str, String)| *name == "state" && states.contains(&&**value);
+        let meant = self
+            .gauges_of(metric)
+            .filter(|gauge| states.is_empty() || gauge.labels.iter().any(is_meant));
+        meant.map(|gauge| gauge.value).sum()
     }
 
     /// Returns the figures and the findings in Prometheus's text format.
@@ -94,6 +96,7 @@ impl Report {
                 if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
             *families.entry(*metric).or_default().entry(labels).or_default() += value;
         }
+
         let mut text = String::new();
         for (metric, series) in families {
             let name = metric.name();
@@ -110,24 +113,25 @@ impl Report {
         labels: &[(&'static str, &str)],
         value: impl TryInto<u64>,
     ) {
-        let labels = labels.iter().map(|it| (it.0, it.1.to_owned())).collect();
+        let labels = labels.iter().map(|&(name, value)| (name, value.to_owned())).collect();
         self.gauges.push(Gauge { metric, labels, value: value.try_into().unwrap_or(u64::MAX) });
     }
 
     fn gauges_of_findings(&self) -> Vec<Gauge> {
         let mut report = Self::default();
         for severity in [Severity::Critical, Severity::Warning, Severity::Notice] {
-            let count = self.findings.iter().filter(|it| it.severity == severity).count();
+            let count = self.findings.iter().filter(|finding| finding.severity == severity).count();
             report.measure(Metric::Findings, &[("severity", severity.word())], count);
         }
+
         // Each short wait for a lock would be a new series.
-        for it in self.findings.iter().filter(|it| it.severity != Severity::Notice) {
+        for finding in self.findings.iter().filter(|finding| finding.severity != Severity::Notice) {
             let labels = [
-                ("problem", it.problem.word()),
-                ("severity", it.severity.word()),
-                ("name", &it.name),
+                ("problem", finding.problem.word()),
+                ("severity", finding.severity.word()),
+                ("name", &finding.name),
             ];
-            report.measure(Metric::Finding, &labels, it.count);
+            report.measure(Metric::Finding, &labels, finding.count);
         }
         report.gauges
     }

@@ -25,15 +25,17 @@ impl Health {
             .get_or_try_init(|| AnyDatabase::connect(name, url).boxed())
             .await?;
         let failed = |error| Error::new(ErrorKind::Server, format!("{name}: {error}"));
-        let with_age = |it: Prepared| {
+
+        let with_age = |prepared: Prepared| {
             // MySQL reports no age.
-            let seen = || self.memory.seen(Problem::InDoubt, format!("{name} {}", it.name()));
-            let age = it.age.map_or_else(seen, Age::Exactly);
-            (it, age)
+            let seen = || self.memory.seen(Problem::InDoubt, format!("{name} {}", prepared.name()));
+            let age = prepared.age.map_or_else(seen, Age::Exactly);
+            (prepared, age)
         };
+
         let mut prepared =
             Vec::from_iter(database.prepared().await.map_err(failed)?.into_iter().map(with_age));
-        prepared.sort_by_key(|it| Reverse(it.1.duration()));
+        prepared.sort_by_key(|(_, age)| Reverse(age.duration()));
         Ok(prepared)
     }
 }
@@ -44,9 +46,10 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     if scope.databases.is_empty() {
         return Err(Error::new(ErrorKind::Unsupported, "no database is named"));
     }
+
     // One that is silent must hide no other.
-    let reads =
-        (0..scope.databases.len()).map(|it| within(scope.timeout / 5 * 4, health.prepared(it)));
+    let reads = (0..scope.databases.len())
+        .map(|index| within(scope.timeout / 5 * 4, health.prepared(index)));
     for ((name, _), prepared) in scope.databases.iter().zip(join_all(reads).await) {
         let prepared = match prepared {
             Ok(prepared) => prepared,
@@ -55,9 +58,10 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
                 continue;
             }
         };
+
         report.measure(Metric::Prepared, &[("database", name)], prepared.len());
         let overdue =
-            prepared.partition_point(|it| it.1.duration() >= scope.thresholds.short_wait());
+            prepared.partition_point(|(_, age)| age.duration() >= scope.thresholds.short_wait());
         match prepared.first() {
             Some((oldest, age)) if overdue > 0 => {
                 let finding = Finding::new(Problem::InDoubt, name).count(overdue).age(*age);

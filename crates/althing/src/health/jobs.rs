@@ -34,16 +34,18 @@ impl Health {
                 let finding = Finding::new(Problem::JobBlocked, &job.name)
                     .cause(format!("it comes after `{name}`"));
                 return Ok(Some(
-                    finding.notice_if(earlier.is_some_and(|it| !it.phase.has_stopped())),
+                    finding.notice_if(earlier.is_some_and(|status| !status.phase.has_stopped())),
                 ));
             }
         }
+
         let progress = format!("{} {} {}", job.id, job.done, job.failed);
         let idle =
             self.memory.lasting(Problem::JobStalled, progress, job.open > 0 && job.running == 0);
         if idle.is_some() && waits_for_a_slot(self, job).await? {
             return Ok(None);
         }
+
         let finding = Finding::new(Problem::JobStalled, &job.name).count(job.open);
         Ok(idle.map(|age| finding.age(age).notice_if(age.duration() < STALL)))
     }
@@ -53,7 +55,7 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let mut report = Report::default();
     let mut names = health.althing().await?.list_jobs_page(&Page::new("", CHECKED_MAX + 1)).await?;
     report.limit(Part::Jobs, &mut names, CHECKED_MAX);
-    for found in all(names.iter().map(|it| check_one(health, &it.0)).collect()).await? {
+    for found in all(names.iter().map(|(name, _)| check_one(health, name)).collect()).await? {
         report.extend(found);
     }
     Ok(report)
@@ -64,6 +66,7 @@ async fn check_one(health: &Health, name: &str) -> Result<Report, Error> {
     let job = health.althing().await?.jobs::<Value, Value>(name);
     let Some(status) = job.status().await? else { return Ok(report) };
     let Status { phase, open, running, done, failed, .. } = status;
+
     report.measure(
         Metric::Jobs,
         &[("state", if phase.has_stopped() { "ended" } else { "running" })],
@@ -76,10 +79,12 @@ async fn check_one(health: &Health, name: &str) -> Result<Report, Error> {
             report.measure(Metric::JobTasks, &[("name", name), ("state", state)], count);
         }
     }
+
     if failed > 0 && phase != Phase::Cancelled {
         let read = async {
             let tasks = job.failed().take(FAILURES_MAX.min(failed as usize));
-            let causes = tasks.map_ok(|it| (Cause::new(None, &it.failure.unwrap_or_default()), ()));
+            let causes =
+                tasks.map_ok(|task| (Cause::new(None, &task.failure.unwrap_or_default()), ()));
             Ok(Cause::group(causes.try_collect::<Vec<_>>().await?))
         };
         let causes = health
@@ -90,12 +95,14 @@ async fn check_one(health: &Health, name: &str) -> Result<Report, Error> {
         let problem = if phase == Phase::Halted { Problem::JobHalted } else { Problem::JobFailed };
         report.findings.push(Finding::new(problem, name).count(failed).commonest(&causes));
     }
+
     if status.missing() > 0 {
         report.findings.push(Finding::new(Problem::MissingResults, name).count(status.missing()));
     }
+
     match health.obstacle_of(&status).await? {
-        Some(it) if it.severity == Severity::Notice => {
-            report.is_provisional = it.problem == Problem::JobStalled
+        Some(obstacle) if obstacle.severity == Severity::Notice => {
+            report.is_provisional = obstacle.problem == Problem::JobStalled
         }
         obstacle => report.findings.extend(obstacle),
     }
@@ -104,6 +111,10 @@ async fn check_one(health: &Health, name: &str) -> Result<Report, Error> {
 
 async fn waits_for_a_slot(health: &Health, job: &Status) -> Result<bool, Error> {
     let workers = roster::list(health.althing().await?).await?;
-    let mut own = workers.iter().filter(|it| it.sources.iter().any(|it| it.id == Some(job.id)));
-    Ok(own.any(|it| !it.is_draining && it.sources.iter().any(|it| it.running > 0)))
+    let mut own = workers
+        .iter()
+        .filter(|worker| worker.sources.iter().any(|source| source.id == Some(job.id)));
+    Ok(own.any(|worker| {
+        !worker.is_draining && worker.sources.iter().any(|source| source.running > 0)
+    }))
 }

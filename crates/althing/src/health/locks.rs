@@ -23,14 +23,17 @@ impl Health {
 pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let mut report = Report::default();
     let mut resources = Vec::from_iter(health.althing().await?.count_members().await?);
-    resources.retain(|it| !is_reserved(it.0.name()));
+    resources.retain(|(resource, _)| !is_reserved(resource.name()));
     report.measure(Metric::Locks, &[("state", "all")], resources.len());
-    resources.retain(|(it, count)| Health::may_be_stuck(it.kind(), *count));
+    resources.retain(|(resource, count)| Health::may_be_stuck(resource.kind(), *count));
+
     let unread = resources.len().saturating_sub(CHECKED_MAX);
     report.limit(Part::Locks, &mut resources, CHECKED_MAX);
-    let waits = all(resources.iter().map(|it| find_wait(health, &it.0)).collect()).await?;
+    let waits =
+        all(resources.iter().map(|(resource, _)| find_wait(health, resource)).collect()).await?;
     let waits = Vec::from_iter(waits.into_iter().flatten());
-    let longest = waits.iter().filter_map(|it| it.age).map(Age::duration).max();
+
+    let longest = waits.iter().filter_map(|wait| wait.age).map(Age::duration).max();
     report.measure(Metric::Locks, &[("state", "contended")], waits.len() + unread);
     report.measure(Metric::LongestWait, &[], longest.unwrap_or_default().as_secs());
     report.findings.extend(waits);
@@ -42,11 +45,13 @@ async fn find_wait(health: &Health, resource: &Resource) -> Result<Option<Findin
     let (holders, waiters) = members.split_at(resource.kind().holders(&members).unwrap_or(0));
     let Some(first) = waiters.first() else { return Ok(None) };
     let age = health.age_of(resource, first);
-    let cause = match holders.first().map(|it| String::from_utf8_lossy(&it.payload)) {
+
+    let cause = match holders.first().map(|holder| String::from_utf8_lossy(&holder.payload)) {
         Some(owner) if owner.is_empty() => "held by a client without a name".to_owned(),
         Some(owner) => format!("held by {owner:.200}"),
         None => "the other parties have not arrived".to_owned(),
     };
+
     let finding =
         Finding::new(Problem::LongWait, resource.name()).count(waiters.len()).cause(cause);
     let is_short = age.duration() < health.scope.thresholds.wait;

@@ -1,4 +1,4 @@
-//! What one look leaves for the next: ages that no engine records, and costly answers.
+//! What one check remembers for the next: ages that no engine records, and costly answers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use crate::engine::Weakness;
 use crate::queue::Cause;
 use crate::services::Census;
 
-/// After a longer pause between two looks, the earlier one says nothing.
+/// After a longer pause between two checks, the ages start again from zero.
 const GAP_MAX: Duration = Duration::from_secs(150);
 
 #[derive(Default)]
 pub(super) struct Memory {
     sightings: Mutex<HashMap<(Problem, String), Sighting>>,
     pub(super) sagas: Mutex<Option<Arc<Census<Saga>>>>,
-    pub(super) job_failures: Answers<Vec<(Cause, Vec<()>)>>,
-    pub(super) weaknesses: Answers<Vec<Weakness>>,
-    pub(super) relays: Answers<Relays>,
+    pub(super) job_failures: Cache<Vec<(Cause, Vec<()>)>>,
+    pub(super) weaknesses: Cache<Vec<Weakness>>,
+    pub(super) relays: Cache<Relays>,
 }
 
 struct Sighting {
@@ -32,7 +32,7 @@ struct Sighting {
 }
 
 impl Memory {
-    /// Returns for how long every look has found this, if it `holds` now.
+    /// Returns for how long every check has found this problem, if it `holds` now.
     pub(super) fn lasting(&self, problem: Problem, name: String, holds: bool) -> Option<Age> {
         if holds {
             return Some(self.seen(problem, name));
@@ -46,8 +46,9 @@ impl Memory {
         let mut sightings = self.sightings.lock();
         let now = Instant::now();
         if sightings.len() == sightings.capacity() {
-            sightings.retain(|_, it| now - it.last <= GAP_MAX);
+            sightings.retain(|_, sighting| now - sighting.last <= GAP_MAX);
         }
+
         let sighting =
             sightings.entry((problem, name)).or_insert(Sighting { first: now, last: now });
         if now - std::mem::replace(&mut sighting.last, now) > GAP_MAX {
@@ -57,18 +58,18 @@ impl Memory {
     }
 }
 
-/// Answers that stay good for a few looks.
+/// Costly answers, each cached for a few checks.
 #[derive(Default)]
-pub(super) struct Answers<T>(Mutex<HashMap<String, (T, Instant)>>);
+pub(super) struct Cache<T>(Mutex<HashMap<String, (T, Instant)>>);
 
-impl<T: Clone> Answers<T> {
+impl<T: Clone> Cache<T> {
     pub(super) async fn get(
         &self,
         key: String,
         lifetime: Duration,
         ask: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        self.0.lock().retain(|_, it| it.1.elapsed() < lifetime);
+        self.0.lock().retain(|_, (_, time)| time.elapsed() < lifetime);
         if let Some((answer, _)) = self.0.lock().get(&key) {
             return Ok(answer.clone());
         }

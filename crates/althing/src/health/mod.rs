@@ -53,7 +53,8 @@ use crate::services::Coordinator;
 use crate::transaction::AnyDatabase;
 use crate::{Althing, Error, ErrorKind};
 
-/// How long a report keeps looking at what one look cannot decide, and the pause between looks.
+/// How long a report repeats a check that one reading cannot decide, and the pause between
+/// readings.
 const OBSERVATION: (Duration, Duration) = (Duration::from_secs(15), Duration::from_millis(250));
 /// The number of requests that one check sends at a time.
 const REQUESTS_MAX: usize = 8;
@@ -81,7 +82,7 @@ pub struct Report {
     pub checked: Vec<Part>,
     /// The parts that the engine or the scope does not have.
     pub skipped: Vec<Part>,
-    /// Whether a later look may tell more of the same state.
+    /// Whether a later check may tell more of the same state.
     is_provisional: bool,
 }
 
@@ -114,13 +115,14 @@ impl Health {
         let observe = |part| async move {
             loop {
                 match self.check(part).await {
-                    Ok(it) if it.is_provisional && Instant::now() < end => {
+                    Ok(found) if found.is_provisional && Instant::now() < end => {
                         sleep(OBSERVATION.1).await
                     }
                     result => return (part, result),
                 }
             }
         };
+
         let mut report = Report::join(join_all(Part::ALL.iter().copied().map(observe)).await);
         if report.is_healthy() && report.is_unused() {
             let cause = "it has no queue, job, schedule, lock or saga; is the URL right?";
@@ -129,7 +131,7 @@ impl Health {
         report
     }
 
-    /// Takes one look at one part.
+    /// Checks one part once.
     ///
     /// # Errors
     /// The part cannot be read in time. [`ErrorKind::Unsupported`] means that there is none.
@@ -219,18 +221,19 @@ impl Report {
                 Err(error) => report.add_unreadable(Finding::unreadable(part, part.word(), &error)),
             }
         }
-        report.findings.sort_by_key(|it| (it.severity, it.problem));
+
+        report.findings.sort_by_key(|finding| (finding.severity, finding.problem));
         report
     }
 
     /// Returns whether nothing is worse than a [`Severity::Notice`].
     pub fn is_healthy(&self) -> bool {
-        self.findings.iter().all(|it| it.severity == Severity::Notice)
+        self.findings.iter().all(|finding| finding.severity == Severity::Notice)
     }
 
     fn is_unused(&self) -> bool {
         let totals = [Metric::Queues, Metric::Jobs, Metric::Locks, Metric::Sagas];
-        totals.iter().all(|it| self.sum(*it, &[]) == 0)
+        totals.iter().all(|metric| self.sum(*metric, &[]) == 0)
             && self.gauges_of(Metric::ScheduleProcesses).next().is_none()
     }
 
@@ -245,7 +248,7 @@ impl Report {
         match self
             .findings
             .iter_mut()
-            .find(|it| (it.problem, &it.cause) == (finding.problem, &finding.cause))
+            .find(|known| (known.problem, &known.cause) == (finding.problem, &finding.cause))
         {
             Some(alike) => alike.name += &format!(", {}", finding.name),
             None => self.findings.push(finding),
@@ -261,7 +264,8 @@ impl Report {
     }
 }
 
-/// Some calls of the library would wait out a whole outage.
+/// Fails if `read` takes longer than `limit`. Some calls of the library would wait out a whole
+/// outage.
 #[doc(hidden)]
 pub async fn within<T>(
     limit: Duration,

@@ -15,9 +15,10 @@ impl Health {
     /// Returns the finding for rows that a relay should have sent.
     #[compile_once]
     pub async fn stalled(&self, backlog: &Backlog) -> Option<Finding> {
-        let age = backlog.oldest.filter(|it| *it >= self.scope.thresholds.short_wait())?;
+        let age = backlog.oldest.filter(|age| *age >= self.scope.thresholds.short_wait())?;
         // Asking opens a connection, and the user may have the right to read only the outbox.
         let ask = async { Ok(self.outbox()?.obstacles().await.unwrap_or(Some(BTreeMap::new()))) };
+
         let cause = match self
             .memory
             .relays
@@ -41,13 +42,19 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let mut report = Report::default();
     let backlogs = health.outbox()?.backlogs().await?;
     let sum = |count: fn(&Backlog) -> u64| backlogs.iter().map(count).sum::<u64>();
-    let oldest = backlogs.iter().filter_map(|it| it.oldest).max().unwrap_or_default();
-    report.measure(Metric::OutboxRows, &[("state", "pending")], sum(|it| it.pending));
-    report.measure(Metric::OutboxRows, &[("state", "refused")], sum(|it| it.refused));
+    let oldest = backlogs.iter().filter_map(|backlog| backlog.oldest).max().unwrap_or_default();
+
+    report.measure(Metric::OutboxRows, &[("state", "pending")], sum(|backlog| backlog.pending));
+    report.measure(Metric::OutboxRows, &[("state", "refused")], sum(|backlog| backlog.refused));
     report.measure(Metric::OldestRow, &[], oldest.as_secs());
+
     for backlog in &backlogs {
         if backlog.refused > 0 {
-            let cause = backlog.reasons.iter().max_by_key(|it| it.1).map(|it| it.0.clone());
+            let cause = backlog
+                .reasons
+                .iter()
+                .max_by_key(|(_, count)| *count)
+                .map(|(reason, _)| reason.clone());
             report.findings.push(
                 Finding::new(Problem::RefusedRows, &backlog.queue)
                     .count(backlog.refused)

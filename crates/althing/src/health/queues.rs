@@ -13,7 +13,7 @@ use crate::work::roster::{self, Entry};
 use crate::{Error, ErrorKind, Queue};
 
 const CHECKED_MAX: usize = 1000;
-/// The number of messages that one look reads in all groups together.
+/// The number of messages that one check reads in all groups together.
 const SAMPLED_MAX: usize = 3000;
 /// The least and the most that it reads of one state of one group.
 const SAMPLE: (usize, usize) = (20, 1000);
@@ -46,16 +46,20 @@ impl Health {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             queues => queues?,
         };
+
         if let Err(error) = queues.guarantees().require(Feature::ListGroups) {
             let unlisted = Error::new(ErrorKind::Input, error.message())
                 .with_hint("pass --queue NAME for each");
-            return Some(self.scope.queues.clone()).filter(|it| !it.is_empty()).ok_or(unlisted);
+            return Some(self.scope.queues.clone())
+                .filter(|queues| !queues.is_empty())
+                .ok_or(unlisted);
         }
+
         Ok(althing
             .list_queues()
             .await?
             .into_iter()
-            .filter(|it| !is_job_queue(it.queue()) && it.queue() != TURNS_QUEUE)
+            .filter(|group| !is_job_queue(group.queue()) && group.queue() != TURNS_QUEUE)
             .collect())
     }
 }
@@ -68,11 +72,13 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     names.dedup();
     report.measure(Metric::Queues, &[], names.len());
     report.limit(Part::Queues, &mut names, CHECKED_MAX);
+
     let workers = match roster::list(health.althing().await?).await {
         Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::Denied) => None,
         workers => Some(workers?),
     };
     let workers = workers.as_deref();
+
     let read = |name| async move { Ok((name, Group::read(health, name, workers).await)) };
     let mut groups = Vec::new();
     for (name, group) in all(names.iter().map(read).collect()).await? {
@@ -86,14 +92,19 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
             }
         }
     }
-    if groups.iter().any(|it| !it.can_peek) {
+
+    if groups.iter().any(|group| !group.can_peek) {
         let cause = "a broker shows no failures, workers or free space; scrape the workers";
         report.findings.push(Finding::new(Problem::Unchecked, "").cause(cause.to_owned()));
     }
-    let counts = groups.iter().flat_map(|it| [it.counts.delayed, it.counts.leased, it.counts.dead]);
-    let large = counts.filter(|it| *it > SAMPLE.0 as u64).count().max(1);
+
+    let counts = groups
+        .iter()
+        .flat_map(|group| [group.counts.delayed, group.counts.leased, group.counts.dead]);
+    let large = counts.filter(|count| *count > SAMPLE.0 as u64).count().max(1);
     let size = (SAMPLED_MAX / large).clamp(SAMPLE.0, SAMPLE.1);
-    for found in all(groups.into_iter().map(|it| it.judge(health, size)).collect()).await? {
+
+    for found in all(groups.into_iter().map(|group| group.judge(health, size)).collect()).await? {
         report.extend(found);
     }
     Ok(report)
@@ -101,7 +112,8 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
 
 impl<'a> Group<'a> {
     pub(super) fn finding(&self, problem: Problem, example: Option<&Peeked>) -> Finding {
-        let message = example.and_then(|it| Some((self.name.clone(), it.message.id.clone()?)));
+        let message =
+            example.and_then(|peeked| Some((self.name.clone(), peeked.message.id.clone()?)));
         Finding { message, ..Finding::new(problem, &self.name.short()) }
     }
 
@@ -113,15 +125,17 @@ impl<'a> Group<'a> {
         let queue = health.althing().await?.queue(name.queue()).group(name.group());
         let (control, counts) = tokio::try_join!(queue.control(), queue.counts())?;
         let guarantees = queue.guarantees().await?;
-        let serves =
-            |it: &&Entry| it.sources.iter().flat_map(|it| it.groups()).any(|it| it == *name);
+
+        let serves = |worker: &&Entry| {
+            worker.sources.iter().flat_map(|source| source.groups()).any(|worker| worker == *name)
+        };
         Ok(Self {
             name,
             control,
             counts,
             has_totals: guarantees.supports(Feature::Totals),
             can_peek: guarantees.supports(Feature::Peek),
-            workers: workers.map(|it| it.iter().filter(serves).collect()),
+            workers: workers.map(|workers| workers.iter().filter(serves).collect()),
             ready: Vec::new(),
             delayed: Vec::new(),
             leased: Vec::new(),
@@ -135,10 +149,11 @@ impl<'a> Group<'a> {
         self.leased = self.sample(Stage::Leased, self.counts.leased, size).await?;
         self.delayed = self.sample(Stage::Delayed, self.counts.delayed, 5 * SAMPLE.0).await?;
         if self.can_peek && self.counts.delayed > self.delayed.len() as u64 {
-            self.delayed.retain(|it| it.attempts == 0);
+            self.delayed.retain(|peeked| peeked.attempts == 0);
             self.delayed.extend(self.queue.sample_retries(size).await?);
         }
         self.dead = self.sample(Stage::Dead, self.counts.dead, size).await?;
+
         let mut report = self.measure();
         report.findings.extend(failures::find(&self, &health.scope.thresholds));
         report.findings.extend(self.long_attempts(health));
@@ -150,9 +165,10 @@ impl<'a> Group<'a> {
         let wanted = if self.can_peek { size.min(count as usize) } else { 0 };
         let mut sample = Vec::<Peeked>::new();
         while sample.len() < wanted
-            && sample.iter().map(|it| it.message.size()).sum::<usize>() < BATCH_BYTES_MAX / 2
+            && sample.iter().map(|peeked| peeked.message.size()).sum::<usize>()
+                < BATCH_BYTES_MAX / 2
         {
-            let after = sample.last().map(|it| &*it.cursor);
+            let after = sample.last().map(|peeked| &*peeked.cursor);
             match self.queue.peek_page(stage, after, wanted - sample.len()).await {
                 Ok(page) if !page.is_empty() => sample.extend(page),
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
@@ -166,33 +182,39 @@ impl<'a> Group<'a> {
         let Counts { sent, done, ready, leased, delayed, dead, oldest, .. } = self.counts;
         let mut report = Report::default();
         let labels @ [queue, group] = [("queue", self.name.queue()), ("group", self.name.group())];
+
         for (stage, count) in Stage::ALL.into_iter().zip([ready, delayed, leased, dead]) {
             report.measure(Metric::Messages, &[queue, group, ("state", stage.name())], count);
         }
-        let longest = self.running().map(|it| it.2).max().unwrap_or_default();
+
+        let longest = self.running().map(|(.., age)| age).max().unwrap_or_default();
         for (metric, value) in [
-            (Metric::OldestReady, if ready == 0 { Some(0) } else { oldest.map(|it| it.as_secs()) }),
+            (
+                Metric::OldestReady,
+                if ready == 0 { Some(0) } else { oldest.map(|age| age.as_secs()) },
+            ),
             (Metric::Sent, self.has_totals.then_some(sent)),
             (Metric::Done, self.has_totals.then_some(done)),
-            (Metric::Workers, self.workers.as_ref().map(|it| it.len() as u64)),
+            (Metric::Workers, self.workers.as_ref().map(|workers| workers.len() as u64)),
             (Metric::LongestAttempt, self.can_peek.then_some(longest.as_secs())),
         ] {
-            value.into_iter().for_each(|it| report.measure(metric, &labels, it));
+            value.into_iter().for_each(|figure| report.measure(metric, &labels, figure));
         }
         report
     }
 
     fn running(&self) -> impl Iterator<Item = (&Peeked, &AttemptRecord, Duration)> {
-        let running = self.leased.iter().filter_map(|it| Some((it, it.running_attempt()?)));
-        running.map(|(it, record)| (it, record, Age::since(record.start).duration()))
+        let running =
+            self.leased.iter().filter_map(|peeked| Some((peeked, peeked.running_attempt()?)));
+        running.map(|(peeked, record)| (peeked, record, Age::since(record.start).duration()))
     }
 
     fn long_attempts(&self, health: &Health) -> Option<Finding> {
         let thresholds = &health.scope.thresholds;
-        let long = Vec::from_iter(
-            self.running().filter(|it| it.2 >= thresholds.of_attempt(it.1.time_limit)),
-        );
-        let (peeked, record, age) = long.iter().max_by_key(|it| it.2)?;
+        let is_long = |record: &AttemptRecord, age| age >= thresholds.of_attempt(record.time_limit);
+        let long = Vec::from_iter(self.running().filter(|(_, record, age)| is_long(record, *age)));
+
+        let (peeked, record, age) = long.iter().max_by_key(|(.., age)| *age)?;
         let what = record.task.as_deref().or(peeked.message.id.as_deref()).unwrap_or("a message");
         let finding = self.finding(Problem::LongAttempt, Some(peeked)).count(long.len());
         Some(
@@ -208,6 +230,7 @@ impl<'a> Group<'a> {
         let seen = health.memory.lasting(Problem::Backlog, self.name.to_string(), is_unknown);
         let age = oldest.map(Age::Exactly).or(seen);
         let finding = |problem| self.finding(problem, None).count(ready).age(age);
+
         if self.control.is_paused {
             return Some(finding(Problem::QueuePaused));
         }
@@ -215,20 +238,27 @@ impl<'a> Group<'a> {
             let cause = "this engine does not tell for how long".to_owned();
             return is_unknown.then(|| finding(Problem::Backlog).cause(cause).notice_if(true));
         }
-        let blocked = self.ready.first().filter(|_| self.ready.iter().all(|it| it.is_blocked));
+
+        let blocked =
+            self.ready.first().filter(|_| self.ready.iter().all(|peeked| peeked.is_blocked));
         if blocked.is_none() && leased == 0 && self.workers.as_ref().is_some_and(Vec::is_empty) {
             return Some(finding(Problem::NoWorker));
         }
-        let cause = blocked.map_or_else(|| self.bottleneck(), |it| failures::blocker(self, it));
+
+        let cause =
+            blocked.map_or_else(|| self.bottleneck(), |peeked| failures::blocker(self, peeked));
         let is_paced =
             self.control.policy.rate.is_some() && age?.duration() < health.scope.thresholds.attempt;
         Some(finding(Problem::Backlog).cause(cause).notice_if(is_paced))
     }
 
+    /// Says why the consumers do not keep up with a backlog.
     fn bottleneck(&self) -> String {
         let leased = self.counts.leased;
         let workers = self.workers.as_deref().unwrap_or_default();
-        let running = |it: &&Entry| it.sources.iter().map(|it| it.running).sum::<usize>();
+        let running =
+            |worker: &&Entry| worker.sources.iter().map(|source| source.running).sum::<usize>();
+
         match (self.control.policy.rate, self.control.policy.max_running, workers.first()) {
             (Some((count, period)), ..) => {
                 format!("its policy has a rate of {count} in {period:?}")
@@ -237,7 +267,7 @@ impl<'a> Group<'a> {
                 format!("its policy allows {limit} at a time")
             }
             _ if leased > 0 => format!("its consumers hold {leased}, and do not keep up"),
-            (.., Some(_)) if workers.iter().all(|it| running(it) > 0) => {
+            (.., Some(_)) if workers.iter().all(|worker| running(worker) > 0) => {
                 "its workers are busy with other work".to_owned()
             }
             (.., Some(worker)) => {

@@ -21,32 +21,41 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let last = health.memory.sagas.lock().clone();
     let census = Arc::new(Census::take(coordinator, None, last.as_deref(), summarize).await?);
     *health.memory.sagas.lock() = Some(census.clone());
-    let mut open = Vec::from_iter(census.all().map(|(id, it)| (id, &**it)));
-    open.retain(|it| !matches!(it.1.state, "done" | "undone"));
-    open.sort_by_key(|it| it.1.began);
+
+    let mut open = Vec::from_iter(census.all().map(|(id, saga)| (id, &**saga)));
+    open.retain(|(_, saga)| !matches!(saga.state, "done" | "undone"));
+    open.sort_by_key(|(_, saga)| saga.began);
+
     report.measure(Metric::Sagas, &[("state", "running")], open.len());
     report.is_provisional = census.has_unread;
     if census.has_unread || census.has_unlisted {
         report.findings.push(Finding::incomplete(Part::Sagas, census.all().count()));
     }
+
     let thresholds = &health.scope.thresholds;
     let is_younger =
-        |it: &Saga, limit| it.began.is_some_and(|it| Age::since(it).duration() < limit);
+        |saga: &Saga, limit| saga.began.is_some_and(|began| Age::since(began).duration() < limit);
+
     // The oldest stands for those that are alike.
     let finding = |problem, alike: &[&(&String, &Saga)]| {
         Finding::new(problem, alike[0].0).count(alike.len()).age(alike[0].1.began.map(Age::since))
     };
-    let failing = open.iter().filter_map(|it| Some((Cause::new(None, it.1.failure.as_ref()?), it)));
+    let failing = open
+        .iter()
+        .filter_map(|entry @ (_, saga)| Some((Cause::new(None, saga.failure.as_ref()?), entry)));
+
     for (cause, alike) in Cause::group(failing) {
         let is_young = is_younger(alike[0].1, thresholds.short_wait());
         report
             .findings
             .push(finding(Problem::SagaFailing, &alike).cause(cause.headline).notice_if(is_young));
     }
-    let is_long = |it: &Saga| {
-        it.state == "running" && it.failure.is_none() && !is_younger(it, thresholds.attempt)
+
+    let is_long = |saga: &Saga| {
+        saga.state == "running" && saga.failure.is_none() && !is_younger(saga, thresholds.attempt)
     };
-    let long = Vec::from_iter(open.iter().filter(|it| is_long(it.1)));
+    let long = Vec::from_iter(open.iter().filter(|(_, saga)| is_long(saga)));
+
     if !open.is_empty() && !coordinator.is_running().await? {
         report.findings.push(Finding::new(Problem::NoCoordinator, "").count(open.len()));
     } else if !long.is_empty() {
@@ -63,7 +72,7 @@ fn summarize(_: &str, status: Result<Status, Error>) -> Saga {
             failure: transaction
                 .trouble
                 .first()
-                .map(|it| format!("{:?}: {}", it.operation, it.error)),
+                .map(|failing| format!("{:?}: {}", failing.operation, failing.error)),
         },
         Err(error) => {
             Saga { state: "open", began: None, failure: Some(error.message().to_owned()) }

@@ -16,20 +16,24 @@ impl Health {
     pub fn overdue(&self, schedule: &Status) -> Option<Finding> {
         let now = SystemTime::now();
         let limited = schedule.time_limit.zip(last_start(schedule));
-        let is_within_limit =
-            running_on(schedule).is_some() && limited.is_some_and(|it| it.1.duration() < it.0);
-        let due = schedule.due.filter(|it| *it <= now && !is_within_limit)?;
+        let is_within_limit = running_on(schedule).is_some()
+            && limited.is_some_and(|(limit, age)| age.duration() < limit);
+
+        let due = schedule.due.filter(|due| *due <= now && !is_within_limit)?;
         let missed = 1 + schedule
             .cron()?
             .ticks_after(due)
             .take(MISSED.1 - 1)
-            .take_while(|it| *it <= now)
+            .take_while(|tick| *tick <= now)
             .count();
+
         let age = Age::since(due);
+
         let message = schedule
             .message
             .clone()
             .filter(|_| schedule.is_only_sent || schedule.failure.is_some());
+
         let cause = match (running_on(schedule), &message) {
             _ if schedule.processes == 0 => "no process runs it".to_owned(),
             (Some(machine), _) => format!("the tick before still runs on {machine}"),
@@ -38,6 +42,7 @@ impl Health {
             }
             _ => "its processes have not started the tick".to_owned(),
         };
+
         let finding =
             Finding::new(Problem::TickOverdue, &schedule.name).count(missed).cause(cause).age(age);
         (missed >= MISSED.0 || age.duration() >= self.scope.thresholds.wait)
@@ -50,11 +55,13 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let page = Page::new("", CHECKED_MAX + 1);
     let mut schedules = health.althing().await?.list_schedules_page(&page).await?;
     report.limit(Part::Schedules, &mut schedules, CHECKED_MAX);
+
     for schedule in &schedules {
         let labels = [("name", &*schedule.name)];
-        let late = schedule.due.map_or(0, |it| Age::since(it).duration().as_secs());
+        let late = schedule.due.map_or(0, |due| Age::since(due).duration().as_secs());
         report.measure(Metric::ScheduleProcesses, &labels, schedule.processes);
         report.measure(Metric::ScheduleLate, &labels, late);
+
         report.findings.extend(schedule.failure.as_deref().map(|reason| {
             let finding = Finding::new(Problem::TickFailed, &schedule.name).cause(headline(reason));
             Finding { message: schedule.message.clone(), ..finding.age(last_start(schedule)) }
@@ -64,10 +71,11 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     Ok(report)
 }
 
+/// Returns a finding for a schedule that is not overdue yet, but will miss ticks.
 fn at_risk(health: &Health, schedule: &Status) -> Option<Finding> {
     let finding = |problem| Finding::new(problem, &schedule.name);
     let limit = health.scope.thresholds.of_attempt(schedule.time_limit);
-    match running_on(schedule).zip(last_start(schedule).filter(|it| it.duration() >= limit)) {
+    match running_on(schedule).zip(last_start(schedule).filter(|age| age.duration() >= limit)) {
         Some((machine, age)) => {
             Some(finding(Problem::LongTick).cause(format!("it still runs on {machine}")).age(age))
         }
@@ -77,7 +85,7 @@ fn at_risk(health: &Health, schedule: &Status) -> Option<Finding> {
 }
 
 fn running_on(schedule: &Status) -> Option<&str> {
-    schedule.last.as_ref().filter(|_| schedule.outcome.is_none()).map(|it| &*it.1)
+    schedule.last.as_ref().filter(|_| schedule.outcome.is_none()).map(|(_, machine)| &**machine)
 }
 
 fn last_start(schedule: &Status) -> Option<Age> {

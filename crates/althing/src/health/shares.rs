@@ -10,9 +10,10 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let mut report = Report::default();
     let mut shares = health.althing().await?.list_shares(&Page::new("", CHECKED_MAX + 1)).await?;
     report.limit(Part::Shares, &mut shares, CHECKED_MAX);
+
     for share in &shares {
         report.measure(Metric::SharePeers, &[("name", &share.name)], share.peers.len());
-        if !share.peers.is_empty() && share.peers.iter().all(|it| it.0 == Role::Fetching) {
+        if !share.peers.is_empty() && share.peers.iter().all(|(role, _)| *role == Role::Fetching) {
             let finding = Finding::new(Problem::NoSource, &share.name).count(share.peers.len());
             report.findings.push(finding.cause("its source has stopped".to_owned()));
         }

@@ -35,17 +35,20 @@ impl Resolver {
             let flag = if self.user.is_some() { "--user" } else { "--password-file" };
             return Err(no_effect(flag, store));
         }
+
         let variable =
             |name| prefixes.iter().find_map(|prefix| self.variable(&format!("{prefix}_{name}")));
         // `ETCDCTL_USER` can be `name:password`.
         let login = self.user.as_deref().or_else(|| variable("USER"));
         let name = login.and_then(|login| login.split(':').next()).map(trim);
         let inline = login.and_then(|login| Some(login.split_once(':')?.1));
+
         let text = |option| store.option(option)?.into_string().ok();
         let own_user = text("user").or_else(|| store.user.clone());
         let own_password = text("password").map(Secret::Text).or_else(|| store.password.clone());
         let has_own_login =
             own_user.is_some() || own_password.is_some() || has_any(store, &["creds", "nkey"]);
+
         let exported = || {
             let text = inline.or_else(|| variable("PASSWORD"));
             match (text, variable("PASSWORD_FILE"), variable("PASSWORD_COMMAND")) {
@@ -58,8 +61,10 @@ impl Resolver {
                 )),
             }
         };
+
         let given = self.given_password()?;
         let exported = || if given.is_some() { Ok(None) } else { exported() };
+
         let password = match name {
             Some(name) if self.user.is_some() || !has_own_login => {
                 let is_same = own_user.is_none_or(|own| own == name);
@@ -73,9 +78,10 @@ impl Resolver {
             _ if own_password.is_some() => None,
             _ => exported()?,
         };
+
         let takes_password = store.user.is_some()
             || has_any(store, &["user"])
-            || ["redis", "valkey"].iter().any(|it| store.scheme.starts_with(it));
+            || ["redis", "valkey"].iter().any(|scheme| store.scheme.starts_with(scheme));
         match given.or(password) {
             Some(Secret::Command(_))
                 if !takes_password || !PasswordSource::suits(&store.scheme) =>
@@ -93,6 +99,7 @@ impl Resolver {
             }
             _ => {}
         }
+
         if store.scheme == "kafka" && store.user.is_some() && !has_own_login {
             let protocol = store.option("security.protocol").unwrap_or_default();
             if protocol.eq_ignore_ascii_case("ssl") || protocol.eq_ignore_ascii_case("plaintext") {

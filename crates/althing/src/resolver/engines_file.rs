@@ -54,7 +54,9 @@ impl EnginesFile {
             invalid(format!("line {line} of {} is not TOML: {}", path.display(), error.message()))
                 .with_hint("write NAME = \"VALUE\" with straight quotes, or start the line with #")
         })?;
+
         let file = Self { path: path.to_owned(), document };
+
         file.check().map_err(|cause| {
             invalid(format!("{}: {cause}", path.display())).with_hint(format!(
                 "the file has `default`, and under each [engines.NAME]: {}",
@@ -89,10 +91,12 @@ impl EnginesFile {
         let mut store = Store::from_url(url, origin).map_err(|error| {
             invalid(format!("{} is invalid", self.place(name, "url"))).with_source(error)
         })?;
+
         store.expand_home();
         if store.is_relative_file() {
             return Err(self.relative(name, "url"));
         }
+
         store.name = Some(name.to_owned());
         Ok(store)
     }
@@ -114,6 +118,7 @@ impl EnginesFile {
             key: self.file(name, "key")?,
             ..Resolver::default()
         };
+
         flags.secure(store).map_err(|error| {
             invalid(format!("{} do not fit its URL", self.place(name, "settings")))
                 .with_source(error)
@@ -141,6 +146,7 @@ impl EnginesFile {
                 _ => return Err(format!("unknown setting `{key}`")),
             }
         }
+
         let mut engines = self.engines().into_iter().flat_map(TableLike::iter);
         engines.try_for_each(|(name, engine)| check_engine(name, engine))
     }
@@ -180,6 +186,7 @@ fn check_engine(name: &str, engine: &Item) -> Result<(), String> {
     if !EnginesFile::is_name(name) {
         return Err("the name of an engine has only letters, digits, - and _".to_owned());
     }
+
     for (key, value) in engine.as_table_like().into_iter().flat_map(TableLike::iter) {
         match key {
             "default" => return Err("`default` belongs above the first engine".to_owned()),
@@ -207,6 +214,7 @@ fn read_text(path: &Path) -> io::Result<String> {
     if bytes.len() as u64 > BYTES_MAX {
         return Err(io::Error::other("the file is larger than 1 MiB"));
     }
+
     let text = str::from_utf8(&bytes).ok().filter(|text| !text.contains('\0'));
     let text =
         text.ok_or_else(|| io::Error::other("the encoding is not UTF-8; save it as UTF-8"))?;

@@ -41,6 +41,7 @@ pub fn translate_url(text: &str) -> Result<String, Error> {
         location = format!("//{login}");
         scheme = "redis";
     }
+
     if is_redis(scheme) {
         // As in redis-py, the option wins over the path.
         for option in options.extract_if(.., |option| database_of(option).is_some()) {

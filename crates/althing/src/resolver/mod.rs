@@ -130,6 +130,7 @@ impl Resolver {
                 store.filter(|store| need != Need::Cluster || store.is_cluster())
             }
         };
+
         let needs_cluster = matches!(need, Need::Cluster | Need::ClusterKeys);
         match store {
             Some(store) if needs_cluster && !store.is_cluster() => Err(invalid(format!(

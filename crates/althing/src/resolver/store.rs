@@ -52,6 +52,7 @@ impl Store {
             Some(end) => format!("//{}", &location["//@".len() + end..]),
             None => location.to_owned(),
         };
+
         Ok(Self {
             origin,
             name: None,
@@ -212,6 +213,7 @@ impl Store {
             None => format!("/{}", location.trim_start_matches('/')),
         };
         let scheme = &self.scheme;
+
         let mut url = match (login.0.map(encode), login.1.map(encode)) {
             (None, None) => format!("{scheme}:{location}"),
             (Some(user), None) => format!("{scheme}://{user}@{rest}"),
@@ -219,6 +221,7 @@ impl Store {
                 format!("{scheme}://{}:{secret}@{rest}", user.unwrap_or_default())
             }
         };
+
         let options = self.options.iter().filter(|pair| keeps_option(&name_of(pair)));
         for (index, pair) in options.enumerate() {
             url.extend([if index == 0 { "?" } else { "&" }, pair]);
@@ -246,6 +249,7 @@ impl fmt::Debug for Store {
 fn endpoints_url(list: &str) -> Result<String, String> {
     let lines = list.split(['\n', '\r']).map(trim).filter(|line| !line.starts_with('#'));
     let lines = lines.filter_map(|line| line.split(" #").next()?.split("\t#").next());
+
     let mut addresses = Vec::new();
     let mut secure = 0;
     for item in lines.flat_map(|line| line.split(',')).map(trim).filter(|item| !item.is_empty()) {
@@ -264,6 +268,7 @@ fn endpoints_url(list: &str) -> Result<String, String> {
     if let Some(text) = addresses.iter().find(|address| address.parse::<Host>().is_err()) {
         return Err(format!("invalid address `{text}`; write host:port, as in 127.0.0.1:2379"));
     }
+
     match secure {
         _ if addresses.is_empty() => Err("the list is empty; write host:port".into()),
         0 => Ok(format!("etcd://{}", addresses.join(","))),

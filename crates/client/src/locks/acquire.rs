@@ -163,6 +163,7 @@ impl Acquire {
         // Only a wait with a time limit needs the last error.
         let has_time_limit = matches!(self.wait_policy, WaitPolicy::AtMost(_));
         let last_error = if has_time_limit { LastError::recording() } else { LastError::default() };
+
         let start = clock::now();
         let span = logging::debug_span!("acquire", %resource);
         let acquired = pin!(self.acquire_or_share(resource, &last_error).instrument(span));
@@ -173,6 +174,7 @@ impl Acquire {
                 acquired.unwrap_or_else(|_| Err(last_error.timeout_error(limit, resource)))
             }
         };
+
         observe::record_wait(resource.kind(), start, result.as_ref().err());
         result
     }
@@ -185,6 +187,7 @@ impl Acquire {
     ) -> Result<Guard, Error> {
         let acquired = pin!(self.queue_and_wait(resource, last_error));
         let Some(owner) = &self.owner else { return acquired.await };
+
         let shared = self.context.owners().slot(resource, owner);
         let waits = self.wait_policy != WaitPolicy::NoWait;
         let held = shared.share_or_acquire(self.access, waits, last_error, acquired).boxed().await;
@@ -201,6 +204,7 @@ impl Acquire {
         let waits = self.wait_policy != WaitPolicy::NoWait;
         let mut is_second_try = false;
         let mut failures = 0;
+
         let mut pause_after = |error: &Error| {
             logging::debug!(%error, %resource, "request failed, retrying");
             failures += 1;
@@ -209,6 +213,7 @@ impl Acquire {
             tokio::time::sleep(RETRY_DELAY)
         };
         let mut removals = if waits { None } else { self.context.removals().unfinished(resource) };
+
         loop {
             let session = match self.context.sessions().get_or_open(self.settings).await {
                 Ok(session) => session,
@@ -218,21 +223,25 @@ impl Acquire {
                 }
                 Err(error) => return Err(error),
             };
+
             let claim = session.add_claim(|id| self.new_claim(id, resource, &session));
             let mut active_claim = ActiveClaim::new(&self.context, session, claim, last_error);
             let error = match active_claim.acquire().await {
                 Ok(token) => return Ok(Guard::new(active_claim, token)),
                 Err(error) => error,
             };
+
             if let Some(removals) = removals.take_if(|_| error.is_busy()) {
                 removals.wait().boxed().await;
                 continue;
             }
+
             if error.is_full() && waits {
                 drop(active_claim);
                 pause_after(&error).await;
                 continue;
             }
+
             if !error.is_lost() || !waits && is_second_try {
                 return Err(error);
             }

@@ -113,14 +113,18 @@ impl ActiveClaim {
             self.mark_left();
             return Err(self.own.claim.line.busy());
         };
+
         if self.enter_may_arrive {
             self.await_durability().boxed().await?;
         }
+
         self.last_error.record_busy();
         if !position.is_admitted(self.own.claim.access) {
             // Boxing keeps the future of the uncontended path small.
-            position =
-                self.aging(position.token, self.wait_for_admission(position)).boxed().await?;
+            position = self
+                .recording_age(position.token, self.wait_for_admission(position))
+                .boxed()
+                .await?;
         }
         match self.session.loss() {
             Some(loss) => Err(self.lost_error(loss)),
@@ -132,20 +136,23 @@ impl ActiveClaim {
         }
     }
 
-    /// Awaits `wait`. If that takes long, it tells the engine since when.
-    pub(crate) async fn aging<T>(&self, token: Token, wait: impl Future<Output = T>) -> T {
+    /// Awaits `wait`. After a long wait it records the claim's age in the engine, for `althing
+    /// doctor`.
+    pub(crate) async fn recording_age<T>(&self, token: Token, wait: impl Future<Output = T>) -> T {
         const LONG_WAIT: Duration = Duration::from_secs(5);
         let start = clock::now();
+
         let record = async {
             loop {
                 tokio::time::sleep(LONG_WAIT).await;
                 let age = clock::since(start);
                 let recorded = self.session.engine().record_age(&self.own.claim, token, age).await;
-                if !recorded.is_err_and(|it| it.is_transient()) {
+                if !recorded.is_err_and(|error| error.is_transient()) {
                     return std::future::pending().await;
                 }
             }
         };
+
         tokio::select! {
             biased;
             result = wait => result,
@@ -177,6 +184,7 @@ impl ActiveClaim {
                 loss = self.session.lost() => return Err(self.lost_error(loss)),
                 waited = removed => waited,
             };
+
             if let Err(error) = waited {
                 self.sleep_before_retry(error).await?;
             }
@@ -198,8 +206,10 @@ impl ActiveClaim {
                 let claim = self.own.claim.clone();
                 async move { engine.enter(&claim).await }.boxed()
             });
+
             let response = pending_enter.await;
             *slot = None;
+
             match response {
                 Ok(entered) => return Ok(entered),
                 Err(error) => {
@@ -237,6 +247,7 @@ impl ActiveClaim {
         let engine = self.session.engine();
         loop {
             let watched = engine.wait_removed(&self.own.claim.line, &[token]).await;
+
             if let (Ok(()), Ok(None)) = (watched, engine.position(&self.own.claim).await) {
                 return Loss::Removed;
             }
@@ -286,6 +297,7 @@ impl ActiveClaim {
                 }
             }
         }
+
         self.session.pending_updates().record(&self.own.claim, payload, may_arrive);
         self.update_in_flight.store(false, Ordering::Relaxed);
         Ok(())
@@ -306,13 +318,16 @@ impl ActiveClaim {
         let may_arrive = std::mem::replace(&mut self.leave_was_sent, true)
             || self.enter_may_arrive
             || update_may_arrive;
+
         // The caller may be a task that nobody awaits.
         let _removal = self.context.removals().begin(&self.own.claim.line);
         let left = leave_with_retries(&self.session, &self.own.claim, may_arrive).await;
+
         // After an error, `drop` tries again.
         if left.is_ok() {
             self.mark_left();
         }
+
         match left {
             Ok(true) => Ok(()),
             Ok(false) => Err(self.lost_error(Loss::Removed)),
@@ -326,6 +341,7 @@ impl ActiveClaim {
         if !error.is_transient() {
             return Err(error);
         }
+
         logging::debug!(%error, resource = %self.own.claim.line, "request failed, retrying");
         self.last_error.record(&error);
         tokio::select! {
@@ -345,16 +361,19 @@ impl Drop for ActiveClaim {
         if self.has_left || self.was_admitted && self.session.must_not_revoke() {
             return;
         }
+
         self.own.set_held(false);
         let context = self.context.clone();
         let session = self.session.clone();
         let own = self.own.clone();
+
         let slot = self.pending_enter.get_mut();
         let pending_enter = slot.take();
         let mut enter_may_arrive = self.enter_may_arrive;
         let update_may_arrive = self.stop_resending_payload();
         let may_arrive = self.leave_was_sent || update_may_arrive;
         let home = context.runtime().clone();
+
         session.track_pending_release(&own.claim);
         let removal = context.removals().begin(&own.claim.line);
         background::spawn(&home, async move {

@@ -56,7 +56,9 @@ impl Barrier {
         if before.is_some_and(|last| own <= last) {
             return before;
         }
-        let mut waiting = members.iter().map(|member| member.token).filter(|it| Some(*it) > before);
+
+        let mut waiting =
+            members.iter().map(|member| member.token).filter(|token| Some(*token) > before);
         waiting.nth(self.parties.get() as usize - 1).filter(|last| own <= *last)
     }
 }
@@ -104,12 +106,15 @@ impl Arrive {
             WaitPolicy::AtMost(limit) => join.wait(limit).await?,
             WaitPolicy::NoWait => join.no_wait().await?,
         };
+
         let resource = &guard.active_claim().claim().line;
         let mut watch = Watch::new(context, resource.clone());
+
         let passed = guard.run(async {
             let last_error = LastError::recording();
             let opened = self.wait_until_open(resource, &mut watch, guard.token(), &last_error);
-            let opened = guard.active_claim().aging(guard.token(), opened);
+            let opened = guard.active_claim().recording_age(guard.token(), opened);
+
             let last = match self.wait_policy {
                 WaitPolicy::Forever | WaitPolicy::NoWait => opened.await?,
                 WaitPolicy::AtMost(limit) => {
@@ -117,6 +122,7 @@ impl Arrive {
                     opened.unwrap_or_else(|_| Err(last_error.timeout_error(limit, resource)))?
                 }
             };
+
             // A party that leaves no longer counts, so all stay until each has seen the barrier
             // open. The mark proves the round complete to parties that read after some have left.
             guard.set_payload(last.to_string()).await?;
@@ -124,7 +130,9 @@ impl Arrive {
             while wait_for_member_change(&mut watch, &last_error).await?.iter().any(is_late) {}
             Ok(())
         });
+
         passed.await??;
+
         // All parties have seen the barrier open, so a failed release is harmless.
         if let Err(error) = guard.release().await {
             logging::debug!(%error, "failed to leave a barrier");
@@ -147,6 +155,7 @@ impl Arrive {
             } else {
                 wait_for_member_change(watch, last_error).await?
             };
+
             if let Some(last) = self.barrier.last_token_of_round(members, own) {
                 return Ok(last);
             }

@@ -64,6 +64,7 @@ impl Context {
     pub(crate) async fn members(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
         let removals = self.removals.unfinished(resource);
         let members = self.engine().members(resource).await?;
+
         let Some(removals) = removals.filter(|_| !members.is_empty()) else { return Ok(members) };
         removals.wait().await;
         self.engine().members(resource).await

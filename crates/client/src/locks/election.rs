@@ -84,12 +84,13 @@ impl Observer {
     pub async fn changed(&mut self) -> Result<(), Error> {
         loop {
             self.watch.changed().await?;
+
             let leader = self.watch.members().first();
             let current = leader.map_or(&[][..], std::slice::from_ref);
             if !self
                 .reported
                 .as_ref()
-                .is_some_and(|it| Member::are_as_known(current, it.as_slice()))
+                .is_some_and(|reported| Member::are_as_known(current, reported.as_slice()))
             {
                 self.reported = Some(leader.cloned());
                 return Ok(());

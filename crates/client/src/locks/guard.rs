@@ -106,6 +106,7 @@ impl Guard {
         if let Some(loss) = self.loss() {
             return loss;
         }
+
         tokio::select! {
             loss = self.active_claim().session().lost() => loss,
             loss = self.active_claim().wait_for_removal(self.token()) => {
@@ -146,6 +147,7 @@ impl Guard {
     /// The guard is lost, or the engine rejects the update.
     pub async fn set_payload(&self, payload: impl AsRef<[u8]>) -> Result<(), Error> {
         self.check()?;
+
         let result = self.active_claim().set_payload(payload.as_ref()).await;
         let is_alive = self.active_claim().session().loss().is_none();
         if is_alive && result.as_ref().is_err_and(Error::is_lost) {
@@ -176,11 +178,13 @@ impl Guard {
                 Arc::into_inner(shared.0)
             }
         };
+
         // Other guards of the same owner still hold the claim.
         let Some(mut held_claim) = held_claim else { return Ok(()) };
         if let Some(loss) = held_claim.active_claim.recorded_loss() {
             return Err(held_claim.active_claim.lost_error(loss));
         }
+
         let left = held_claim.active_claim.leave().await;
         held_claim.was_lost = left.as_ref().is_err_and(Error::is_lost);
         left

@@ -45,6 +45,7 @@ impl OwnClaims {
     pub(crate) fn add(&mut self, build: impl FnOnce(ClaimId) -> Claim) -> Arc<OwnClaim> {
         let claim = Arc::new(build(self.take_id()));
         let own = Arc::new(OwnClaim { claim, is_held: false.into(), removed: SetOnce::new() });
+
         if self.in_use.len() == self.in_use.capacity() {
             self.in_use.retain(|own| own.strong_count() > 0);
             // Without room to spare, each following call would scan the list again.
@@ -69,6 +70,7 @@ impl OwnClaims {
         let in_use: Vec<_> = self.in_use.iter().filter_map(Weak::upgrade).collect();
         let in_use: BTreeSet<_> =
             in_use.iter().map(|own| (own.claim.id, &own.claim.line)).collect();
+
         stored.retain(|claim| {
             (self.first_id..self.next_id).contains(&claim.id)
                 && !in_use.contains(&(claim.id, &claim.line))

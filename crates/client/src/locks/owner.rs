@@ -59,6 +59,7 @@ impl OwnerSlot {
             }
             Err(_) => return None,
         };
+
         if let Some(guard) = held.upgrade().map(Guard::from)
             && guard.check().is_ok()
         {
@@ -72,6 +73,7 @@ impl OwnerSlot {
                 Err(Error::new(ErrorKind::Input, message).with_hint(hint))
             });
         }
+
         let result = acquire.await;
         if let Ok(guard) = &result {
             *held = Arc::downgrade(guard.held_claim());

@@ -29,6 +29,7 @@ impl PendingUpdates {
         let mut updates = self.0.lock();
         let earlier = updates.iter().position(|update| update.claim.id == claim.id);
         let earlier = earlier.map(|position| updates.swap_remove(position).until);
+
         let until = if may_arrive { Some(clock::now() + REQUEST_DELAY_MAX) } else { earlier };
         if let Some(until) = until {
             updates.push(PendingUpdate { claim: claim.clone(), payload: payload.to_vec(), until });
@@ -68,7 +69,8 @@ impl PendingUpdates {
     /// next renewal retries.
     fn on_resent(&self, update: &PendingUpdate, was_there: Option<bool>) -> Option<PendingUpdate> {
         let mut updates = self.0.lock();
-        let position = updates.iter().position(|it| it.claim.id == update.claim.id)?;
+        let position = updates.iter().position(|pending| pending.claim.id == update.claim.id)?;
+
         let now = clock::now();
         match was_there {
             None => updates[position].until = now + REQUEST_DELAY_MAX,

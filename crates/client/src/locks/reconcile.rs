@@ -22,7 +22,7 @@ pub(crate) struct Reconciler {
     /// Claims without an owner that may still be in a queue.
     abandoned: Arc<AbandonedClaims>,
     pending_updates: Arc<PendingUpdates>,
-    /// Held by the task that a comparison leaves behind, so that those do not pile up.
+    /// Held by the background task of a comparison, so that such tasks do not pile up.
     follow_up: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -64,6 +64,7 @@ impl Reconciler {
         // A claim that is admitted during the request need not be in the response.
         let mut held = self.own_claims().held();
         held.retain(|own| !engine.ends_with_connection(&own.claim.line));
+
         let stored = match engine.claims_of_lease(lease).await {
             Ok(Some(stored)) => stored,
             Err(error) if error.is_transient() && !held.is_empty() => return Err(error),
@@ -72,6 +73,7 @@ impl Reconciler {
                 return Ok(());
             }
         };
+
         let found: BTreeSet<_> = stored.iter().map(|claim| (claim.id, &claim.line)).collect();
         held.retain(|own| !found.contains(&(own.claim.id, &own.claim.line)));
         self.remove_strays_in_background(engine.clone(), stored);
@@ -79,7 +81,7 @@ impl Reconciler {
         mark_missing(&**engine, held).await
     }
 
-    /// One request for each claim can take longer than a renewal may.
+    /// Looks up each held claim, outside of the renewal: that can take longer than a renewal may.
     fn look_up_in_background(&self, engine: Arc<dyn Engine>, held: Vec<Arc<OwnClaim>>) {
         let Ok(turn) = self.follow_up.clone().try_lock_owned() else { return };
         althing_spawn::task(async move {
@@ -92,8 +94,10 @@ impl Reconciler {
 
     fn remove_strays_in_background(&self, engine: Arc<dyn Engine>, stored: Vec<Claim>) {
         let Ok(turn) = self.follow_up.clone().try_lock_owned() else { return };
+
         let strays = self.own_claims().find_strays(stored);
         let own = self.own.clone();
+
         althing_spawn::task(async move {
             let _turn = turn;
             for stray in &strays {
@@ -145,12 +149,15 @@ impl AbandonedClaims {
     async fn remove_all(self: Arc<Self>, engine: Arc<dyn Engine>) {
         // Run one pass at a time, so that passes do not pile up on a slow server.
         let Ok(_removing) = self.removing.try_lock() else { return };
+
         let claims = self.claims.lock().clone();
         for (claim, _) in claims {
             match engine.leave(&claim).await {
                 Ok(_) => {
                     let now = clock::now();
-                    self.claims.lock().retain(|(it, until)| *until > now || it.id != claim.id);
+                    self.claims
+                        .lock()
+                        .retain(|(other, until)| *until > now || other.id != claim.id);
                 }
                 Err(error) => logging::debug!(%error, "failed to remove an abandoned claim"),
             }

@@ -116,12 +116,14 @@ impl Session {
             let hint = "use a shorter lease or a shorter delay";
             return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
         }
+
         let state = watch::Sender::new(LeaseState { term: Term::new(sent, ttl), loss: None });
         let runtime = Handle::current();
         let reconciler = Reconciler::new();
         let renewing =
             renew_until_lost(engine.clone(), lease.clone(), ttl, state.clone(), reconciler.clone());
         let renewal_task = runtime.spawn(althing_spawn::boxed(renewing)).abort_handle();
+
         Ok(Arc::new(Self {
             engine,
             lease,
@@ -182,6 +184,7 @@ impl Session {
             if let Some(loss) = state.loss() {
                 return loss;
             }
+
             let rest = state.term.stop_at().saturating_sub(clock::now());
             // The channel cannot close while `self` exists, and a timeout just repeats the check.
             let _ = tokio::time::timeout(rest, changes.changed()).await;
@@ -253,6 +256,7 @@ impl Drop for Session {
         if *self.has_ended.get_mut() || self.must_not_revoke() {
             return;
         }
+
         let engine = self.engine.clone();
         let lease = self.lease.clone();
         let term = self.term();
@@ -276,6 +280,7 @@ async fn renew_until_lost(
     let renew = async |sent| (sent, renew_with_claims(&engine, &lease, &reconciler).await);
     let mut renewals = FuturesUnordered::new();
     let mut next_renewal = state.borrow().term.renew_at();
+
     let loss = loop {
         let term = state.borrow().term;
         tokio::select! {
@@ -306,6 +311,7 @@ async fn renew_until_lost(
             },
         }
     };
+
     logging::warn!(lease = &*lease.id, "lost all claims of a lease: {loss}");
     state.send_modify(|state| state.loss = Some(loss));
 }

@@ -59,6 +59,7 @@ impl SessionPool {
             let opened = state.get(&key)?.peek()?.as_ref().ok()?;
             is_usable(opened).then(|| opened.clone())
         });
+
         match opened {
             Some(session) => {
                 // A caller that never yields between locks would starve the renewal task.
@@ -79,6 +80,7 @@ impl SessionPool {
                 let message = "the connection to the engine was closed";
                 return Err(Error::new(ErrorKind::Aborted, message));
             }
+
             let may_be_used = |opening: &&SessionFuture| match ready_result(opening) {
                 None => true,
                 Some(Ok(session)) => is_usable(&session),
@@ -87,12 +89,14 @@ impl SessionPool {
             if let Some(opening) = state.get(&key).filter(may_be_used) {
                 return Ok(opening.clone());
             }
+
             let is_full = state.current.iter().filter(|((_, runtime), _)| *runtime == here).count()
                 >= Self::SESSIONS_PER_RUNTIME_MAX;
             state.retire_if(|(other, runtime), session| {
                 session.has_stopped_renewing()
                     || *runtime == here && (is_full || *other == settings)
             });
+
             let opening = spawn_open(self.engine.clone(), settings);
             state.current.push((key, opening.clone()));
             Ok(opening)
@@ -122,12 +126,14 @@ impl SessionPool {
         let closed = || PoolState { is_closed: true, ..PoolState::default() };
         let PoolState { current, retired, .. } =
             self.with_state(|state| std::mem::replace(state, closed()));
+
         let current = join_all(current.into_iter().map(|(_, opening)| opening))
             .await
             .into_iter()
             .filter_map(Result::ok);
         let all: Vec<Arc<Session>> =
             current.chain(retired.iter().filter_map(Weak::upgrade)).collect();
+
         let ended = join_all(all.iter().map(|session| session.end()));
         // Leases that are not revoked in time expire.
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, ended).await;
@@ -140,7 +146,7 @@ impl SessionPool {
 
 impl PoolState {
     fn get(&self, key: &SessionKey) -> Option<&SessionFuture> {
-        self.current.iter().find(|(it, _)| it == key).map(|(_, opening)| opening)
+        self.current.iter().find(|(other, _)| other == key).map(|(_, opening)| opening)
     }
 
     /// Retires the open sessions that match the predicate and drops those that failed to open.

@@ -36,6 +36,7 @@ impl Watch {
             if let Some(known) = &self.known {
                 engine.changed(&self.resource, known).await?;
             }
+
             let members = engine.members(&self.resource).await?;
             if !self.known.as_ref().is_some_and(|known| Member::are_as_known(&members, known)) {
                 self.known = Some(members);
