@@ -32,11 +32,10 @@ pub(crate) fn check(file: &File) -> Vec<Finding> {
         if is_portable && is_particular && !is_test && !line.contains("(test,") {
             find(number, "this is particular to one system; move it to crates/os");
         }
-        if is_subject
-            && line.contains("tracing::")
-            && line.contains("!(")
-            && !line.contains("target:")
-        {
+        let is_plain_log = ["trace", "debug", "info", "warn", "error", "debug_span", "info_span"]
+            .iter()
+            .any(|level| line.contains(&format!("tracing::{level}!")));
+        if is_subject && is_plain_log && !line.contains("target:") {
             find(number, "this changes the target of a log; use the macros of `logging`");
         }
         if line.chars().count() > COLUMNS_MAX {
