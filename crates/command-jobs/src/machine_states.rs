@@ -13,7 +13,7 @@ const ANSWER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The state of each machine of a pool, for its workers and for the user.
 #[derive(Default)]
-pub struct Seats {
+pub struct MachineStates {
     /// The state of each ssh host, node or batch of Slurm jobs, by name.
     states: Mutex<BTreeMap<String, State>>,
     /// The number of links to each machine that has had one.
@@ -32,7 +32,7 @@ pub(crate) enum State {
     Unfit(String),
 }
 
-impl Seats {
+impl MachineStates {
     /// Returns the machines that take tasks now.
     pub fn working(&self) -> BTreeSet<String> {
         self.links

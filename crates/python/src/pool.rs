@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use althing::{Error, ErrorKind};
 use althing_command_jobs::Invalid;
-use althing_command_jobs::calls::{self, Calls, Interpreter, Parcel, Settings};
+use althing_command_jobs::calls::{self, Calls, Interpreter, Payload, Settings};
 use althing_command_jobs::pool::{Logins, Sources};
 use althing_command_jobs::sent::Address;
 use futures_util::stream::{iter, poll_fn};
@@ -111,7 +111,7 @@ impl Pool {
     }
 
     fn add(&self, number: u64, text: String, files: Vec<String>) -> PyResult<()> {
-        self.calls().map(|calls| calls.table.add(number, Parcel { text, files }))
+        self.calls().map(|calls| calls.table.add(number, Payload { text, files }))
     }
 
     fn withdraw(&self, numbers: Vec<u64>, ends_running: bool) -> PyResult<Vec<u64>> {

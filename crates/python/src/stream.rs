@@ -19,12 +19,12 @@ use crate::connection::{Connection, PerProcess};
 /// It opens on the first call in each process.
 #[pyclass(frozen, generic, module = "althing._althing")]
 pub(crate) struct Stream {
-    source: Source,
+    source: StreamFactory,
     items: PerProcess<Mutex<Option<Items>>>,
     closed: CancellationToken,
 }
 
-enum Source {
+enum StreamFactory {
     Engine(Py<Connection>, Arc<dyn Fn(Althing) -> Result<Items, Error> + Send + Sync>),
     Other(Arc<dyn Fn() -> Result<Items, Error> + Send + Sync>),
 }
@@ -51,7 +51,10 @@ impl Stream {
     where
         S: futures_util::Stream<Item = Result<T, Error>> + Send + 'static,
     {
-        Self::of(Source::Engine(connection, Arc::new(move |althing| open(althing).map(items))))
+        Self::of(StreamFactory::Engine(
+            connection,
+            Arc::new(move |althing| open(althing).map(items)),
+        ))
     }
 
     pub(crate) fn without_engine<T: Output, S>(
@@ -60,10 +63,10 @@ impl Stream {
     where
         S: futures_util::Stream<Item = Result<T, Error>> + Send + 'static,
     {
-        Self::of(Source::Other(Arc::new(move || open().map(items))))
+        Self::of(StreamFactory::Other(Arc::new(move || open().map(items))))
     }
 
-    fn of(source: Source) -> Self {
+    fn of(source: StreamFactory) -> Self {
         Self { source, items: PerProcess::new(), closed: CancellationToken::new() }
     }
 }
@@ -76,13 +79,13 @@ impl Stream {
         let (process, items) = self.items.get(py)?;
         let closed = self.closed.clone();
         match &self.source {
-            Source::Engine(connection, open) => {
+            StreamFactory::Engine(connection, open) => {
                 let open = open.clone();
                 connection
                     .get()
                     .cancellable(py, move |it| next(items, closed, limit, move || open(it)))
             }
-            Source::Other(open) => {
+            StreamFactory::Other(open) => {
                 let open = open.clone();
                 Ok(Call::cancellable(process, next(items, closed, limit, move || open())))
             }

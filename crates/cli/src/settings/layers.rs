@@ -14,14 +14,14 @@ const SECRET_VALUE_ERROR: &str = "a setting takes no password or key; secrets ar
 
 /// The source of a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum ValueOrigin {
     Flag(&'static str),
     Environment(String),
     File(PathBuf),
     Default,
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for ValueOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Flag(key) => write!(f, "flag --{key}"),
@@ -34,7 +34,7 @@ impl fmt::Display for Source {
 
 /// The effective value of each setting, unparsed, with its source.
 #[derive(Debug)]
-pub(super) struct Layers(BTreeMap<&'static str, (String, Source)>);
+pub(super) struct Layers(BTreeMap<&'static str, (String, ValueOrigin)>);
 
 impl Layers {
     /// Reads all sources. Fails if the config file is unreadable or has an unknown key.
@@ -48,23 +48,23 @@ impl Layers {
         let mut found = BTreeMap::new();
         for setting in &SETTINGS {
             if let Some(default) = setting.default {
-                found.insert(setting.key, (default.to_owned(), Source::Default));
+                found.insert(setting.key, (default.to_owned(), ValueOrigin::Default));
             }
         }
         let config = environment("ALTHING_CONFIG").map(|path| input::trim(&path).into());
         if let Some(path) = arguments.config.clone().or(config) {
             for (key, value) in super::file::read(&path)? {
-                found.insert(key, (value, Source::File(path.clone())));
+                found.insert(key, (value, ValueOrigin::File(path.clone())));
             }
         }
         for setting in &SETTINGS {
             let variable = setting.env_variable_name();
             if let Some(value) = environment(&variable) {
-                found.insert(setting.key, (value, Source::Environment(variable)));
+                found.insert(setting.key, (value, ValueOrigin::Environment(variable)));
             }
         }
         for (key, word) in &arguments.values.0 {
-            found.insert(key, (word.clone(), Source::Flag(key)));
+            found.insert(key, (word.clone(), ValueOrigin::Flag(key)));
         }
         Ok(Self(found))
     }
@@ -108,7 +108,7 @@ impl Layers {
     }
 
     /// Returns the source of a setting's effective value.
-    pub(super) fn origin(&self, key: &str) -> Source {
-        self.0.get(key).map_or(Source::Default, |(_, origin)| origin.clone())
+    pub(super) fn origin(&self, key: &str) -> ValueOrigin {
+        self.0.get(key).map_or(ValueOrigin::Default, |(_, origin)| origin.clone())
     }
 }

@@ -25,7 +25,7 @@ use althing_node::{Consensus, Retention};
 use clap::Args;
 use serde_json::{Map, json};
 
-use self::layers::{Layers, Source};
+use self::layers::{Layers, ValueOrigin};
 pub(crate) use self::security::SecuritySettings;
 pub(crate) use self::suggest::resembles;
 use self::table::{FlagValues, SETTINGS};
@@ -158,7 +158,7 @@ impl Settings {
             initial_cluster: layers
                 .parse_optional("initial-cluster", parse_cluster)?
                 .unwrap_or_else(alone),
-            is_cluster_listed: layers.origin("initial-cluster") != Source::Default,
+            is_cluster_listed: layers.origin("initial-cluster") != ValueOrigin::Default,
             join,
             advertise_peer,
             cluster_token: layers.parse("cluster-token", parse_name)?,
@@ -168,7 +168,7 @@ impl Settings {
             heartbeat_interval: layers.parse("heartbeat-interval", duration::parse_etcd_timer)?,
             lease_drift: layers.parse("read-lease", read_lease::parse)?,
             quota: layers.parse("quota", size::parse)?,
-            is_quota_default: layers.origin("quota") == Source::Default,
+            is_quota_default: layers.origin("quota") == ValueOrigin::Default,
             max_request_bytes: layers
                 .parse("max-request-bytes", |it| size::write_limit(size::parse(it)?))?,
             max_txn_ops: layers.parse("max-txn-ops", parse_count)?.try_into().unwrap_or(usize::MAX),

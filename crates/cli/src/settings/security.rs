@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use althing_node::{MissingProtection, Protection, TlsFiles};
 use zeroize::Zeroizing;
 
-use super::layers::{Layers, Source};
+use super::layers::{Layers, ValueOrigin};
 use super::resembles;
 use super::table::SETTINGS;
 use crate::client::Address;
@@ -172,7 +172,8 @@ pub(super) fn reject_misspelled_variables(
             continue;
         }
         let is_meant = |key: &str| resembles(name, key) || resembles(&format!("{name}_FILE"), key);
-        let is_missing = |key: &str| KEYS.contains(&key) && layers.origin(key) == Source::Default;
+        let is_missing =
+            |key: &str| KEYS.contains(&key) && layers.origin(key) == ValueOrigin::Default;
         if let Some(meant) = SETTINGS.iter().find(|it| is_missing(it.key) && is_meant(it.key)) {
             return Err(Failure::usage(format!("there is no setting {variable}"))
                 .cause(format!(

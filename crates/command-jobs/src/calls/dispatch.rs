@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::processes::Processes;
-use super::protocol::{AttemptResult, Completion, Outcome, Parcel};
+use super::protocol::{AttemptResult, Completion, Outcome, Payload};
 use super::{CallJob, Calls, Remote, Ticket};
 use crate::protocol::AttemptError;
 use crate::worker::MachineWorker;
@@ -21,7 +21,7 @@ use crate::worker::MachineWorker;
 /// A call that must go to another machine keeps its slot for this time, and is then delayed by it.
 const DECLINED_DELAY: Duration = Duration::from_millis(250);
 
-type Output = Option<Parcel>;
+type Output = Option<Payload>;
 
 /// Where calls run.
 pub(crate) enum Site {
@@ -95,7 +95,7 @@ impl Dispatcher {
     async fn execute(
         self: Arc<Self>,
         number: u64,
-        call: Parcel,
+        call: Payload,
         unwanted: CancellationToken,
     ) -> AttemptResult {
         let Calls { table, settings, stop, .. } = &*self.calls;
@@ -116,15 +116,16 @@ impl Dispatcher {
         verdict.unwrap_or(Err(AttemptError::Stopped))
     }
 
-    async fn call(&self, number: u64, call: Parcel) -> AttemptResult {
-        let Calls { table, settings, seats, .. } = &*self.calls;
+    async fn call(&self, number: u64, call: Payload) -> AttemptResult {
+        let Calls { table, settings, machine_states, .. } = &*self.calls;
         let ran = match &self.site {
             Site::Here(processes) => processes.run(&call).await?,
             Site::Linked(remote) => Box::pin(remote.run(call)).await?,
         };
 
         let Completion::Ended(Outcome { parcel, is_lacking, .. }) = &ran else { return Ok(ran) };
-        if *is_lacking && !seats.expected().is_subset(&table.add_lacking(number, &self.member.name))
+        if *is_lacking
+            && !machine_states.expected().is_subset(&table.add_lacking(number, &self.member.name))
         {
             return Err(AttemptError::Busy);
         }

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::processes::Processes;
-use super::protocol::{Completion, Parcel, Request, paths, remove, roots};
+use super::protocol::{Completion, Payload, Request, paths, remove, roots};
 use super::{Interpreter, POLL_INTERVAL, host_name, meeting_name};
 use crate::Warn;
 use crate::link::tree::{self, Durability, Fault};
@@ -207,7 +207,7 @@ impl SubmitterSession {
         Ok(wire::send(stream, stored).await?)
     }
 
-    async fn run(&self, call: &Parcel, stream: &mut Stream) -> Result<(), AttemptError> {
+    async fn run(&self, call: &Payload, stream: &mut Stream) -> Result<(), AttemptError> {
         let verdict = tokio::select! {
             biased;
             () = self.stop.cancelled() => Err(AttemptError::Stopped),

@@ -29,11 +29,11 @@ use tokio_util::sync::CancellationToken;
 use self::dispatch::{Site, dispatch};
 pub use self::host::Host;
 use self::processes::Processes;
-pub use self::protocol::Parcel;
+pub use self::protocol::Payload;
 use self::remote::Remote;
 pub use self::table::{Answer, Table};
 use crate::Warn;
-use crate::pool::{Pool, Seats, Sources};
+use crate::pool::{MachineStates, Pool, Sources};
 use crate::scratch::Scratch;
 use crate::worker::MachineWorker;
 
@@ -47,7 +47,7 @@ pub struct Calls {
     /// Ends the work, with all calls that run.
     pub stop: CancellationToken,
     pub(crate) settings: Settings,
-    pub(crate) seats: Seats,
+    pub(crate) machine_states: MachineStates,
     scratch: Scratch,
 }
 
@@ -86,14 +86,23 @@ pub struct Ticket {
     pub key: Option<String>,
 }
 
-type CallJob = Job<Ticket, Option<Parcel>>;
+type CallJob = Job<Ticket, Option<Payload>>;
 
 impl Calls {
     pub fn new(settings: Settings) -> io::Result<(Arc<Self>, mpsc::Receiver<Answer>)> {
         let (table, answers) = Table::new();
         let scratch = Scratch::new(&std::env::temp_dir())?;
         let stop = CancellationToken::new();
-        Ok((Arc::new(Self { table, stop, settings, seats: Seats::default(), scratch }), answers))
+        Ok((
+            Arc::new(Self {
+                table,
+                stop,
+                settings,
+                machine_states: MachineStates::default(),
+                scratch,
+            }),
+            answers,
+        ))
     }
 
     /// Returns the folder with the files of all parcels. Their owner deletes each after its use.
@@ -117,7 +126,7 @@ impl Calls {
         };
 
         let Settings { lease, warn, .. } = self.settings;
-        let pool = Pool::of(althing, self.clone(), &status, &self.seats, lease, warn);
+        let pool = Pool::of(althing, self.clone(), &status, &self.machine_states, lease, warn);
 
         let here = async {
             if slots > 0 {
@@ -145,7 +154,7 @@ impl Calls {
         let worker = Worker::new(slots).grace(Duration::ZERO);
         let member = MachineWorker::new(althing, &host_name(), worker, &Arc::default(), *warn);
 
-        let _working = self.seats.occupy(&member.name);
+        let _working = self.machine_states.occupy(&member.name);
         let site = Site::Here(processes.clone());
         let result = tokio::select! {
             biased;
@@ -174,12 +183,12 @@ impl Calls {
         let mut waits_since = Some(Instant::now());
         loop {
             sleep(POLL_INTERVAL).await;
-            if self.table.is_empty() || !self.seats.working().is_empty() {
+            if self.table.is_empty() || !self.machine_states.working().is_empty() {
                 waits_since = Some(Instant::now());
                 continue;
             }
 
-            let awaited = match self.seats.prospect() {
+            let awaited = match self.machine_states.prospect() {
                 Ok(awaited) if awaited.is_empty() => "a worker".to_owned(),
                 Ok(awaited) => awaited,
                 Err((kind, why)) => {
@@ -215,3 +224,7 @@ pub(crate) fn meeting_name(job: &str) -> String {
 fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
+
+/// Former name of [`Payload`].
+#[doc(hidden)]
+pub type Parcel = Payload;

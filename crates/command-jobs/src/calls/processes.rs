@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::TaskTracker;
 
 use super::Interpreter;
-use super::protocol::{AttemptResult, Completion, Parcel};
+use super::protocol::{AttemptResult, Completion, Payload};
 use crate::link::wire;
 use crate::protocol::AttemptError;
 
@@ -58,7 +58,7 @@ impl Processes {
     }
 
     /// Runs `call` in an idle or a new process. Cancelling this ends that process.
-    pub(super) async fn run(&self, call: &Parcel) -> AttemptResult {
+    pub(super) async fn run(&self, call: &Payload) -> AttemptResult {
         let _slot = self.free.acquire().await.map_err(|_| AttemptError::Stopped)?;
         let mut process = self.idle_or_new().map_err(|error| {
             AttemptError::OfMachine(format!("cannot run {:?}: {error}", self.command[0]))
@@ -113,7 +113,7 @@ impl Processes {
 }
 
 impl Process {
-    async fn run(&mut self, call: &Parcel) -> Completion {
+    async fn run(&mut self, call: &Payload) -> Completion {
         let (child, socket) = self.parts();
         let exchange = async {
             wire::send(socket, call).await?;

@@ -7,7 +7,7 @@
 //! Forget             -->
 //! ```
 //!
-//! A process reads a [`Parcel`] from the socket at its standard input, and writes an [`Outcome`].
+//! A process reads a [`Payload`] from the socket at its standard input, and writes an [`Outcome`].
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::stored::Text;
 
 /// A call or a result.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Parcel {
+pub struct Payload {
     /// Only the interpreter reads it.
     pub text: String,
     /// The names of its files. A name always stands for the same content.
@@ -29,7 +29,7 @@ pub struct Parcel {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Outcome {
     /// The result, or the exception.
-    pub(super) parcel: Parcel,
+    pub(super) parcel: Payload,
     pub(super) failure: Option<String>,
     /// Whether the call has not started, for lack of something that another machine may have.
     pub(super) is_lacking: bool,
@@ -48,7 +48,7 @@ pub(super) type AttemptResult = Result<Completion, AttemptError>;
 pub(super) enum Request {
     Start { version: String, silence: Duration, slots: Option<u32> },
     Store(String),
-    Run(Parcel),
+    Run(Payload),
     Forget(Vec<String>),
 }
 

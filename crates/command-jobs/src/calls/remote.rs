@@ -11,7 +11,7 @@ use scopeguard::ScopeGuard;
 use tokio::sync::OnceCell;
 
 use super::Calls;
-use super::protocol::{AttemptResult, Completion, Parcel, Request, paths, remove, roots};
+use super::protocol::{AttemptResult, Completion, Payload, Request, paths, remove, roots};
 use crate::link::tree::{self, Durability, Fault};
 use crate::link::{Link, wire};
 use crate::protocol::{AttemptError, Ready};
@@ -65,7 +65,7 @@ impl Remote {
     }
 
     /// Cancelling ends the call.
-    pub(super) async fn run(&self, call: Parcel) -> AttemptResult {
+    pub(super) async fn run(&self, call: Payload) -> AttemptResult {
         match self.exchange(call).await {
             Err(AttemptError::Lost) if self.contact.has_crashed().await => {
                 Ok(Completion::Crashed("its worker is gone".to_owned()))
@@ -74,7 +74,7 @@ impl Remote {
         }
     }
 
-    async fn exchange(&self, call: Parcel) -> AttemptResult {
+    async fn exchange(&self, call: Payload) -> AttemptResult {
         for name in &call.files {
             let is_sent = self.sent.lock().entry(name.clone()).or_default().clone();
             is_sent.get_or_try_init(|| self.store(name)).await?;

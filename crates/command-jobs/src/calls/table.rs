@@ -8,12 +8,12 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::protocol::{AttemptResult, Outcome, Parcel};
+use super::protocol::{AttemptResult, Outcome, Payload};
 
 /// The number of answers that wait for their reader.
 const ANSWERS_MAX: usize = 256;
 
-/// The number of a call, its result or exception as the JSON of a [`Parcel`], and why it failed.
+/// The number of a call, its result or exception as the JSON of a [`Payload`], and why it failed.
 pub type Answer = (u64, Option<String>, Option<String>);
 
 /// A run of a call. It outlasts the lease of its task, so an outage of the engine wastes no work.
@@ -25,7 +25,7 @@ pub struct Table {
 }
 
 struct Entry {
-    call: Parcel,
+    call: Payload,
     /// Exists once the call has started, and ends its execution when it is dropped.
     start: Option<DropGuard>,
     execution: Option<Execution>,
@@ -43,7 +43,7 @@ impl Table {
     }
 
     /// Adds a call, before its task is submitted.
-    pub fn add(&self, number: u64, call: Parcel) {
+    pub fn add(&self, number: u64, call: Payload) {
         let lacking = BTreeSet::new();
         let entry =
             Entry { call, start: None, execution: None, outcome: None, failure: None, lacking };
@@ -72,7 +72,7 @@ impl Table {
     pub(super) fn execute(
         &self,
         number: u64,
-        start: impl FnOnce(Parcel, CancellationToken) -> Execution,
+        start: impl FnOnce(Payload, CancellationToken) -> Execution,
     ) -> Option<Execution> {
         let mut entries = self.entries.lock();
         let entry = entries.get_mut(&number)?;

@@ -73,14 +73,15 @@ impl Delivery<'_> {
         made: Made,
         to: &mut impl WireWriter,
     ) -> Result<Option<Kept>, AttemptError> {
-        let parcel = self.workspace.root.with_added_extension("rest");
-        let _removing = scopeguard::guard(parcel.clone(), |parcel| scratch::remove(&parcel));
-        let target = parcel.clone();
+        let leftovers = self.workspace.root.with_added_extension("rest");
+        let _removing =
+            scopeguard::guard(leftovers.clone(), |leftovers| scratch::remove(&leftovers));
+        let target = leftovers.clone();
         let (linked, made) = blocking(move || (made.link_into(&target), made)).await;
 
         if linked.is_ok() {
             wire::send(to, Event::Rest).await?;
-            match tree::send(to, &parcel, &[Text::of_path(".")]).await {
+            match tree::send(to, &leftovers, &[Text::of_path(".")]).await {
                 Ok(()) => return Ok(None),
                 Err(Fault::Unreadable(_)) => {}
                 Err(_) => return Err(AttemptError::Lost),

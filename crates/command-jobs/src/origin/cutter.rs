@@ -182,7 +182,7 @@ fn blocks_do_not_depend_on_how_the_bytes_arrive() {
             let mut cutter = Cutter::new(first.chain(second));
             let mut blocks = Vec::new();
             while cutter
-                .next_block(&records, fill, |it| io::Write::write_all(&mut blocks, it))
+                .next_block(&records, fill, |bytes| io::Write::write_all(&mut blocks, bytes))
                 .expect("memory")
                 > 0
             {

@@ -39,7 +39,7 @@ use self::shell::{Connection, Shell};
 use self::work::Commands;
 pub(crate) use self::work::{Preparation, PreparedMachine, Work};
 use crate::link::{End, Link, Mode};
-pub use crate::machine_states::Seats;
+pub use crate::machine_states::MachineStates;
 use crate::machine_states::State;
 use crate::protocol::{AttemptError, Ready};
 use crate::resources::{Resources, SlotCount};
@@ -65,14 +65,14 @@ pub struct Pool<'a> {
     althing: &'a Althing,
     work: Box<dyn Work + 'a>,
     status: &'a Status,
-    seats: &'a Seats,
+    machine_states: &'a MachineStates,
     lease: Duration,
     slots: SlotCount,
     warn: Warn,
     setup: Option<&'a str>,
     /// How long the tasks of an ssh host outlast a silent connection.
     grace: Duration,
-    /// How long the first machines wait for the others. See [`Seats::first_answers`].
+    /// How long the first machines wait for the others. See [`MachineStates::first_answers`].
     patience: Duration,
     /// The number of tasks that the newest node of Slurm runs at once, or zero.
     latest_size: AtomicU32,
@@ -132,7 +132,7 @@ impl<'a> Pool<'a> {
         althing: &'a Althing,
         work: impl Work + 'a,
         status: &'a Status,
-        seats: &'a Seats,
+        machine_states: &'a MachineStates,
         lease: Duration,
         warn: Warn,
     ) -> Self {
@@ -140,7 +140,7 @@ impl<'a> Pool<'a> {
             althing,
             work: Box::new(work),
             status,
-            seats,
+            machine_states,
             lease,
             slots: SlotCount::CORES,
             warn,
@@ -166,7 +166,7 @@ impl<'a> Pool<'a> {
         self
     }
 
-    /// Sets how long a machine waits for the [first answers](Seats::first_answers) of all.
+    /// Sets how long a machine waits for the [first answers](MachineStates::first_answers) of all.
     #[must_use]
     pub const fn with_patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
@@ -206,15 +206,17 @@ impl<'a> Pool<'a> {
 
     async fn keep_machine_working(&self, login: &Login) -> Result<(), Error> {
         let name = &login.name;
-        let seats = self.seats;
+        let machine_states = self.machine_states;
         let mut pause = RETRY_PAUSE.0;
         let mut last_warning = String::new();
 
-        seats.set(name, State::Starting);
+        machine_states.set(name, State::Starting);
         for tries in 1.. {
             let began = Instant::now();
             let text = match self.run_machine(login, None).await? {
-                Ending::Done if seats.is_starting(name) && began.elapsed() > SLOW_START => {
+                Ending::Done
+                    if machine_states.is_starting(name) && began.elapsed() > SLOW_START =>
+                {
                     (self.warn)(&format!(
                         "{name} has run no task, because it was not ready in time"
                     ));
@@ -222,16 +224,16 @@ impl<'a> Pool<'a> {
                 }
                 Ending::Done => break,
                 Ending::Unfit(reason) => {
-                    seats.set(name, State::Unfit(reason));
+                    machine_states.set(name, State::Unfit(reason));
                     break;
                 }
                 Ending::Unreachable(reason) if login.is_node && slurm::says_ended(&reason) => {
-                    seats.set(name, State::Unfit("its allocation has ended".to_owned()));
+                    machine_states.set(name, State::Unfit("its allocation has ended".to_owned()));
                     break;
                 }
                 Ending::Unreachable(reason) => {
                     let text = format!("cannot reach {name}, and tries again: {reason}");
-                    seats.set(name, State::Unreachable { tries, reason });
+                    machine_states.set(name, State::Unreachable { tries, reason });
                     text
                 }
                 Ending::Lost(reason) => {
@@ -240,7 +242,7 @@ impl<'a> Pool<'a> {
                     }
                     last_warning.clear();
                     let text = format!("lost {name}, and tries again; its tasks go back: {reason}");
-                    seats.set(name, State::Unreachable { tries, reason });
+                    machine_states.set(name, State::Unreachable { tries, reason });
                     text
                 }
             };
@@ -375,8 +377,8 @@ impl<'a> Pool<'a> {
         let worker = if login.is_some() { worker } else { worker.unlisted() };
         let contact = briefed.contact();
         let member = MachineWorker::new(self.althing, &name, worker, &contact.tasks, self.warn);
-        let _working = self.seats.occupy(&name);
-        self.stop.run_until_cancelled(self.seats.first_answers(self.patience)).await;
+        let _working = self.machine_states.occupy(&name);
+        self.stop.run_until_cancelled(self.machine_states.first_answers(self.patience)).await;
 
         let status = self.status;
         let work = briefed.dispatch(&member, status.id, &ready, &self.stop);
@@ -420,3 +422,7 @@ async fn drain_at_end(
     slots.drain();
     pending().await
 }
+
+/// Former name of [`MachineStates`].
+#[doc(hidden)]
+pub type Seats = MachineStates;

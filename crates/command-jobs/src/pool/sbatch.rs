@@ -110,7 +110,7 @@ impl Sbatch {
             join_all(queued.into_iter().map(Allocation::cancel)).await;
             if let Some(reason) = given_up.transpose()? {
                 (pool.warn)(&format!("no further worker is submitted: {reason}"));
-                pool.seats.set(SOURCE_NAME, State::Unfit(reason));
+                pool.machine_states.set(SOURCE_NAME, State::Unfit(reason));
             }
             Ok(())
         };
@@ -279,6 +279,6 @@ impl Scaler<'_> {
     }
 
     fn report_waiting(&self, why: &str) {
-        self.pool.seats.set(SOURCE_NAME, State::Queued(why.to_owned()));
+        self.pool.machine_states.set(SOURCE_NAME, State::Queued(why.to_owned()));
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::{Assignment, MachineWorker};
-use crate::machine_states::Seats;
+use crate::machine_states::MachineStates;
 
 /// How long a list of the other machines is cached.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_millis(500);
@@ -33,7 +33,7 @@ pub(super) struct Colleagues {
     is_sticky: bool,
     /// Only the machines of this process get tasks.
     needs_submitter: bool,
-    seats: Option<Arc<Seats>>,
+    machine_states: Option<Arc<MachineStates>>,
     joined: Instant,
     snapshot: Mutex<Option<(Instant, Snapshot)>>,
 }
@@ -57,7 +57,7 @@ impl Colleagues {
             id: status.id,
             is_sticky: status.is_sticky,
             needs_submitter: description.needs_submitter(),
-            seats: submitter.as_ref().map(|submitter| submitter.seats.clone()),
+            machine_states: submitter.as_ref().map(|submitter| submitter.seats.clone()),
             joined: Instant::now(),
             snapshot: Mutex::default(),
         }
@@ -108,7 +108,7 @@ impl Colleagues {
         let listed = listed.into_iter().map(|(_, worker)| worker).filter(works);
         listed
             .map(|worker| worker.machine)
-            .chain(self.seats.iter().flat_map(|seats| seats.expected()))
+            .chain(self.machine_states.iter().flat_map(|machine_states| machine_states.expected()))
             .collect()
     }
 }

@@ -124,7 +124,7 @@ impl MachineWorker {
     /// Prints a warning, and shows it to the job's submitter.
     pub(super) fn warn(&self, job: &str, text: String) {
         (self.warn)(&format!("{}: {text}", self.name));
-        self.update(job, |it| it.warning = Some(text));
+        self.update(job, |entry| entry.warning = Some(text));
     }
 
     pub(super) fn update(&self, job: &str, change: impl FnOnce(&mut JobEntry)) {

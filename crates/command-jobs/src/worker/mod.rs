@@ -31,7 +31,7 @@ pub use self::remote_runs::RemoteRuns;
 use crate::Warn;
 use crate::host::{Executor, Host, agent};
 use crate::link::{Link, Mode};
-use crate::machine_states::Seats;
+use crate::machine_states::MachineStates;
 use crate::origin::Origin;
 use crate::protocol::{AttemptError, Limits, Plan, Ready};
 use crate::sent::{LocalCopy, Senders};
@@ -63,7 +63,7 @@ pub struct Assignment {
 pub struct Submitter {
     pub origin: Arc<Origin>,
     pub senders: Senders,
-    pub seats: Arc<Seats>,
+    pub seats: Arc<MachineStates>,
     pub live: Option<Arc<Live>>,
     pub lease: Duration,
     pub remote_runs: Arc<RemoteRuns>,

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 use super::buckets::{BUCKETS_MAX, first_distinct};
-use super::members::{Member, sorted_members};
+use super::members::{WeightedNode, sorted_members};
 use super::{impl_key_lookups, mix};
 use crate::error::RingError;
 use crate::hasher::KeyHasher;
@@ -44,7 +44,7 @@ const TABLE_SIZE_MIN: u64 = 1 << 16;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Maglev<Id, H = ImplicitHasher> {
-    members: Vec<Member<Id>>,
+    members: Vec<WeightedNode<Id>>,
     /// Index into `members` for each table entry.
     table: Vec<u32>,
     hasher: H,
@@ -164,7 +164,7 @@ struct Permutation {
 
 /// Fills the table by letting nodes claim entries in rounds. The heaviest node has a turn in every
 /// round, and the others in proportion to their weight. Every node has a turn in the first round.
-fn populate_table<Id>(members: &[Member<Id>], size: u64) -> Vec<u32> {
+fn populate_table<Id>(members: &[WeightedNode<Id>], size: u64) -> Vec<u32> {
     let heaviest = members.iter().map(|member| u64::from(member.weight)).max().unwrap_or(1);
     let mut permutations: Vec<Permutation> = members
         .iter()

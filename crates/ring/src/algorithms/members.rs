@@ -14,7 +14,7 @@ const MEMBERS_MAX: usize = crate::circle::Circle::SLOTS_MAX;
 
 /// A node with a positive weight.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Member<Id> {
+pub(super) struct WeightedNode<Id> {
     pub(super) id: Id,
     pub(super) weight: u32,
     /// Hash of the node's name. Distinct between members with high probability.
@@ -25,7 +25,7 @@ pub(super) struct Member<Id> {
 pub(super) fn sorted_members<N: IntoNode>(
     hasher: &impl KeyHasher,
     nodes: impl IntoIterator<Item = N>,
-) -> Result<Vec<Member<N::Id>>, RingError> {
+) -> Result<Vec<WeightedNode<N::Id>>, RingError> {
     let mut nodes = collect_nodes(nodes)?;
     nodes.sort_by(|one, other| one.id.cmp(&other.id));
     if nodes.windows(2).any(|pair| pair[0].id == pair[1].id) {
@@ -37,7 +37,7 @@ pub(super) fn sorted_members<N: IntoNode>(
         name.clear();
         node.id.write_name(&mut name);
         let seed = mix(hasher.hash_bytes(&name));
-        members.push(Member { id: node.id, weight: node.weight, seed });
+        members.push(WeightedNode { id: node.id, weight: node.weight, seed });
     }
     deduplicate_seeds(&mut members);
     Ok(members)
@@ -57,7 +57,7 @@ pub(super) fn collect_nodes<N: IntoNode>(
 
 /// Gives distinct seeds, in id order, to members whose names have the same hash. Only a poor hasher
 /// causes this, but such members would otherwise collide on every key.
-fn deduplicate_seeds<Id>(members: &mut [Member<Id>]) {
+fn deduplicate_seeds<Id>(members: &mut [WeightedNode<Id>]) {
     let mut order: Vec<(u64, usize)> =
         members.iter().enumerate().map(|(position, member)| (member.seed, position)).collect();
     order.sort_unstable();

@@ -5,7 +5,7 @@
 use alloc::vec::Vec;
 
 use super::buckets::first_distinct;
-use super::members::{Member, sorted_members};
+use super::members::{WeightedNode, sorted_members};
 use super::{impl_key_lookups, rehash};
 use crate::circle::Circle;
 use crate::error::RingError;
@@ -41,7 +41,7 @@ const PROBED_REPLICAS_MAX: usize = 16;
 /// ```
 #[derive(Clone, Debug)]
 pub struct MultiProbe<Id, H = ImplicitHasher> {
-    members: Vec<Member<Id>>,
+    members: Vec<WeightedNode<Id>>,
     circle: Circle,
     hasher: H,
 }

@@ -7,7 +7,7 @@
 use alloc::vec::Vec;
 
 use super::logarithm::ln;
-use super::members::{Member, sorted_members};
+use super::members::{WeightedNode, sorted_members};
 use super::{impl_key_lookups, mix};
 use crate::error::RingError;
 use crate::hasher::KeyHasher;
@@ -32,7 +32,7 @@ use crate::ring::ImplicitHasher;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Rendezvous<Id, H = ImplicitHasher> {
-    members: Vec<Member<Id>>,
+    members: Vec<WeightedNode<Id>>,
     /// `false` if all weights are equal, in which case scores need no logarithm.
     is_weighted: bool,
     hasher: H,
@@ -89,7 +89,7 @@ impl<Id, H> Rendezvous<Id, H> {
     /// Returns the member's score for `hash` if it exceeds `least`. Members are visited in id
     /// order, so the smaller id wins a tie.
     #[inline]
-    fn score_above(&self, member: &Member<Id>, hash: u64, least: f64) -> Option<f64> {
+    fn score_above(&self, member: &WeightedNode<Id>, hash: u64, least: f64) -> Option<f64> {
         /// Safety factor, far larger than the rounding error, so that the shortcut below never
         /// skips a winning score.
         const MARGIN: f64 = 1.0 - 1e-12;
@@ -166,7 +166,7 @@ mod tests {
         let nodes = Rendezvous::new(weighted).expect("sixty nodes");
         for key in 0..5_000_u32 {
             let hash = nodes.hash(key.to_le_bytes());
-            let score = |member: &Member<u32>| {
+            let score = |member: &WeightedNode<u32>| {
                 let random = (mix(hash ^ member.seed) >> 11) as f64 + 0.5;
                 f64::from(member.weight) / -ln(random / (1_u64 << 53) as f64)
             };

@@ -144,7 +144,7 @@ impl Share {
         let found = self.client.kv().get(&self.key()?).await?;
         match found.as_ref().map(|entry| Record::parse(&entry.value)) {
             Some(Some(current)) if current.secret == record.secret => Ok(true),
-            Some(current) if current.is_none_or(|it| it.time >= record.time) => Ok(false),
+            Some(current) if current.is_none_or(|stored| stored.time >= record.time) => Ok(false),
             _ => self.write(record, found).await.map(|_| true),
         }
     }

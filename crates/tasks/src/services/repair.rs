@@ -108,7 +108,7 @@ impl Repair {
         };
 
         let time = unix_time().as_secs();
-        record.interventions.extend(note.map(|it| Intervention { time, note: shortened(&it) }));
+        record.interventions.extend(note.map(|text| Intervention { time, note: shortened(&text) }));
         if record.interventions.len() > INTERVENTIONS_MAX {
             record.interventions.remove(0);
         }

@@ -129,7 +129,7 @@ impl Shared {
 #[async_trait]
 #[prove_send_once]
 impl Broker for Queues {
-    type Source = Reader;
+    type BrokerReader = Reader;
 
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
         let Settings { exchange, routing_key, fields, is_mandatory, .. } = &self.0.settings;

@@ -26,7 +26,7 @@ use super::{Shared, look, properties, rejected, short, unroutable};
 use crate::amqp::link::Link;
 use crate::amqp::topology::{redeliveries, require_routed, write_in_order};
 use crate::broker::TIMEOUT;
-use crate::broker::existing::{Dead, Finish, Holdings, Received, Source, must_move, text};
+use crate::broker::existing::{BrokerReader, Dead, Finish, Holdings, Received, must_move, text};
 
 const PAUSE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 /// The wait for a competing consumer to appear, if both have found the queue unused at once.
@@ -384,7 +384,7 @@ impl Task {
 
 #[async_trait]
 #[prove_send_once]
-impl Source for Reader {
+impl BrokerReader for Reader {
     type Handle = Tag;
 
     async fn finish(&self, messages: Vec<(Tag, Finish)>) -> Result<(), Error> {

@@ -15,7 +15,7 @@ use crate::broker::TIMEOUT;
 
 /// The broker's side of one consumer.
 #[async_trait]
-pub(crate) trait Source: fmt::Debug + Send + Sync + 'static {
+pub(crate) trait BrokerReader: fmt::Debug + Send + Sync + 'static {
     /// Identifies a received message.
     type Handle: Clone + fmt::Debug + Send + Sync;
 
@@ -42,14 +42,14 @@ pub(crate) enum Finish {
 }
 
 #[derive(Debug)]
-pub(super) struct Consumer<S: Source> {
+pub(super) struct Consumer<S: BrokerReader> {
     name: GroupName,
     dead: Dead,
     pub(super) holdings: Arc<Holdings<S::Handle>>,
     source: S,
 }
 
-impl<S: Source> Consumer<S> {
+impl<S: BrokerReader> Consumer<S> {
     pub(super) const fn new(
         name: GroupName,
         dead: Dead,
@@ -98,7 +98,7 @@ impl<S: Source> Consumer<S> {
 
 #[async_trait]
 #[prove_send_once]
-impl<S: Source> Subscription for Consumer<S> {
+impl<S: BrokerReader> Subscription for Consumer<S> {
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
         self.holdings.claim(limit, wait).await
     }
@@ -160,7 +160,7 @@ impl<S: Source> Subscription for Consumer<S> {
     }
 }
 
-impl<S: Source> Drop for Consumer<S> {
+impl<S: BrokerReader> Drop for Consumer<S> {
     fn drop(&mut self) {
         self.holdings.close();
     }

@@ -11,7 +11,7 @@ mod holdings;
 mod plain;
 mod template;
 
-pub(crate) use consumer::{Finish, Source};
+pub(crate) use consumer::{BrokerReader, Finish};
 #[cfg(any(feature = "amqp", feature = "nats"))]
 pub(crate) use delivery_limit::must_move;
 pub(crate) use holdings::{Holdings, Received};
@@ -41,7 +41,7 @@ const ATTEMPTS_HEADER: &str = "althing-attempts";
 /// What one kind of broker does with the objects that the URL names.
 #[async_trait]
 pub(crate) trait Broker: fmt::Debug + Send + Sync + 'static {
-    type Source: Source;
+    type BrokerReader: BrokerReader;
 
     /// Like [`MessageQueues::send`].
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error>;
@@ -60,8 +60,8 @@ pub(crate) trait Broker: fmt::Debug + Send + Sync + 'static {
     async fn read(
         &self,
         group: &GroupName,
-        holdings: Arc<Holdings<<Self::Source as Source>::Handle>>,
-    ) -> Result<Self::Source, Error>;
+        holdings: Arc<Holdings<<Self::BrokerReader as BrokerReader>::Handle>>,
+    ) -> Result<Self::BrokerReader, Error>;
 }
 
 /// The options of a consumer that all brokers have.

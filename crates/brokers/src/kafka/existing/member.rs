@@ -29,7 +29,7 @@ use super::progress::Progress;
 use super::record::{self, Position};
 use super::{Shared, missing, offsets};
 use crate::broker::TIMEOUT;
-use crate::broker::existing::{Finish, Holdings, Source, name_on_broker};
+use crate::broker::existing::{BrokerReader, Finish, Holdings, name_on_broker};
 use crate::kafka::client::Listener;
 use crate::kafka::failure::failed;
 
@@ -45,7 +45,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 type Request = (Vec<Position>, oneshot::Sender<Result<(), Error>>);
 
 #[derive(Debug)]
-pub(crate) struct Member {
+pub(crate) struct GroupMember {
     shared: Arc<Shared>,
     requests: mpsc::Sender<Request>,
     thread: Thread,
@@ -53,7 +53,7 @@ pub(crate) struct Member {
     running: watch::Receiver<()>,
 }
 
-impl Member {
+impl GroupMember {
     pub(super) fn join(
         shared: Arc<Shared>,
         group: &GroupName,
@@ -102,7 +102,7 @@ fn stopped() -> Error {
 
 #[async_trait]
 #[prove_send_once]
-impl Source for Member {
+impl BrokerReader for GroupMember {
     type Handle = Position;
 
     /// Kafka cannot reject a record, so a rejected record is committed like an acknowledged one.

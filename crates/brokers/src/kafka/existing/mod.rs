@@ -16,7 +16,7 @@ use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use rdkafka::consumer::BaseConsumer;
 
-use self::member::Member;
+use self::member::GroupMember;
 use self::record::Position;
 use super::client::{Client, Listener, blocking};
 use super::failure::failed;
@@ -102,7 +102,7 @@ fn missing(topic: &str) -> Error {
 #[async_trait]
 #[prove_send_once]
 impl Broker for Topics {
-    type Source = Member;
+    type BrokerReader = GroupMember;
 
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
         let Settings { topic, fields, .. } = &self.0.settings;
@@ -134,8 +134,8 @@ impl Broker for Topics {
         &self,
         group: &GroupName,
         holdings: Arc<Holdings<Position>>,
-    ) -> Result<Member, Error> {
+    ) -> Result<GroupMember, Error> {
         self.find(group).await?;
-        Member::join(self.0.clone(), group, holdings)
+        GroupMember::join(self.0.clone(), group, holdings)
     }
 }

@@ -181,7 +181,7 @@ async fn limit<T>(
 #[async_trait]
 #[prove_send_once]
 impl Broker for Streams {
-    type Source = Reader;
+    type BrokerReader = Reader;
 
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
         // A bad URL gives `NotFound`. With `Input`, an outbox relay would blame the messages and

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::durable::Durable;
 use super::{ID, OWN_ID, Shared, check_subject, is_reserved, limit, store};
-use crate::broker::existing::{Dead, Finish, Holdings, Received, Source, text};
+use crate::broker::existing::{BrokerReader, Dead, Finish, Holdings, Received, text};
 use crate::nats::pull::{Delivered, pull_plain};
 
 /// The longest wait of a pull, which is never cancelled: its messages would wait for `ack_wait`.
@@ -218,7 +218,7 @@ impl Task {
 
 #[async_trait]
 #[prove_send_once]
-impl Source for Reader {
+impl BrokerReader for Reader {
     type Handle = Reply;
 
     async fn finish(&self, messages: Vec<(Reply, Finish)>) -> Result<(), Error> {

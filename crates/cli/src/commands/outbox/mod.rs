@@ -20,7 +20,7 @@ pub(crate) enum OutboxCommand {
     #[command(after_help = "Example:\n  althing outbox init --from postgres://shop@db/shop")]
     Init {
         #[command(flatten)]
-        source: Source,
+        source: OutboxDatabase,
         #[command(flatten)]
         trigger: Trigger,
     },
@@ -37,10 +37,10 @@ pub(crate) enum OutboxCommand {
     /// Count the waiting and the refused rows of each queue, and say why
     #[command(after_help = "Example:\n  althing outbox list --from sqlite:shop.db -o json")]
     #[command(alias = "status")]
-    List(Source),
+    List(OutboxDatabase),
     /// Offer the refused rows to the relays again
     #[command(after_help = "Example:\n  althing outbox retry --from mysql://shop@db/shop")]
-    Retry(Source),
+    Retry(OutboxDatabase),
     /// Delete old IDs from the inbox
     Prune(prune::PruneArguments),
 }
@@ -66,14 +66,14 @@ pub(crate) struct Trigger {
 
 /// The `--from` option.
 #[derive(Args, Debug)]
-pub(crate) struct Source {
+pub(crate) struct OutboxDatabase {
     /// The application's database: postgres://USER@HOST/DB, mysql://USER@HOST/DB or sqlite:FILE.
     /// Without it: --engine, ALTHING_OUTBOX_FROM or ALTHING_ENGINE
     #[arg(long, value_name = "URL")]
     from: Option<String>,
 }
 
-impl Source {
+impl OutboxDatabase {
     async fn open(&self, global: &GlobalArguments) -> Result<Outbox, Failure> {
         let store =
             global.store.resolve_own("--from", self.from.as_deref(), "ALTHING_OUTBOX_FROM")?;

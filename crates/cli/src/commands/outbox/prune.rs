@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::Source;
+use super::OutboxDatabase;
 use crate::dry_run::{self, DryRun};
 use crate::duration;
 use crate::failure::Failure;
@@ -25,7 +25,7 @@ pub(crate) struct PruneArguments {
     #[arg(long, value_name = "TIME", value_parser = duration::parse_age)]
     older_than: Duration,
     #[command(flatten)]
-    source: Source,
+    source: OutboxDatabase,
     #[command(flatten)]
     dry_run: DryRun,
 }
