@@ -163,8 +163,8 @@ impl Exit {
             }),
             _ if REFUSALS.iter().any(|refusal| self.errors.contains(refusal)) => {
                 Ending::Unfit(format!(
-                    "{said}; `ssh` must log in without a prompt, so check the host's key once, and use \
-                 ssh-agent or ControlMaster"
+                    "{said}; `ssh` must log in without a prompt, so check the host's key once, \
+                     and use ssh-agent or ControlMaster"
                 ))
             }
             _ => Ending::Unreachable(said.to_owned()),

@@ -141,11 +141,13 @@ impl Consumer {
     pub(crate) async fn is_held_back(&self) -> Result<bool, Error> {
         let is_paced =
             |state: &mut State| state.rules.rate.is_some() && state.empty_until < Duration::MAX;
+        // A claim of this consumer can have taken the last message during the count.
+        let is_busy = |state: &mut State| state.is_claiming || !state.holds.is_empty();
+
         for inventory in &self.inventories {
             if inventory.with(is_paced)
                 && let Some(counts) = self.client.queues().await?.counts(&inventory.name).await?
-                // A claim of this consumer can have taken the last message during the count.
-                && (counts.ready > 0 || inventory.with(|state| state.is_claiming || !state.holds.is_empty()))
+                && (counts.ready > 0 || inventory.with(is_busy))
             {
                 return Ok(true);
             }

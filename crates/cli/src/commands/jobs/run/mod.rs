@@ -189,22 +189,19 @@ impl<'a> Run<'a> {
             arguments.files.kept_note(name).inspect(|text| note(format, text));
         }
         let started = own.map(|own| own.start(althing, Duration::ZERO)).transpose()?;
+
+        // An existing job looks finished until its submission is accepted.
+        let stage = if before.is_some() { Stage::Comparing } else { Stage::Working };
+        let stored = before.as_ref().map(|status| status.description.clone());
         Ok(Self {
             job: althing.jobs(name),
             arguments,
             identity,
             held_back: line.held_back.clone(),
-            stored: before
-                .as_ref()
-                .map_or_else(|| description.to_json(&parameters), |it| it.description.clone()),
+            stored: stored.unwrap_or_else(|| description.to_json(&parameters)),
             description,
             parameters,
-            // An existing job looks finished until its submission is accepted.
-            stage: watch::Sender::new(if before.is_some() {
-                Stage::Comparing
-            } else {
-                Stage::Working
-            }),
+            stage: watch::Sender::new(stage),
             before,
             machine: started.map(|(machine, _)| machine),
             sources,
