@@ -78,7 +78,8 @@ pub async fn next_refusal_for_room() -> Error {
 pub struct Failing(&'static str);
 
 impl Failing {
-    /// Also counts this failure in `althing_request_failures_total`.
+    /// Raises `althing_requests_failing`, and counts the failure in
+    /// `althing_request_failures_total`.
     #[doc(hidden)]
     pub fn new(what: &'static str) -> Self {
         #[cfg(feature = "metrics")]

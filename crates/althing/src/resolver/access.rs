@@ -19,7 +19,7 @@ impl Resolver {
         Ok(store)
     }
 
-    /// Returns the families of variables that are meant for a store.
+    /// Returns the prefixes of the environment variables whose login and TLS apply to a store.
     fn prefixes_for(&self, store: &Store) -> &'static [&'static str] {
         match self.endpoints_in(&[ENDPOINTS]) {
             _ if store.is_endpoint_list() => &["ALTHING", "ETCDCTL"],

@@ -16,7 +16,7 @@ pub(crate) struct OwnClaims {
     /// IDs of finished claims that can be reused.
     free_ids: Vec<ClaimId>,
     /// IDs for which a removal may still reach the server, where it would hit a newer claim.
-    barred_ids: BTreeSet<ClaimId>,
+    blocked_ids: BTreeSet<ClaimId>,
 }
 
 /// A claim that is in use for as long as this value exists.
@@ -37,7 +37,7 @@ impl OwnClaims {
             first_id,
             next_id: first_id,
             free_ids: Vec::new(),
-            barred_ids: BTreeSet::new(),
+            blocked_ids: BTreeSet::new(),
         }
     }
 
@@ -65,7 +65,7 @@ impl OwnClaims {
     }
 
     /// Returns those of the server's claims that this client has made and no longer uses. No new
-    /// claim gets one of their IDs, unless [`Self::unbar`] gets the claim's [`Stray`].
+    /// claim gets one of their IDs, unless [`Self::allow_id_reuse`] gets the claim's [`Stray`].
     pub(crate) fn find_strays(&mut self, mut stored: Vec<Claim>) -> Vec<Stray> {
         let in_use: Vec<_> = self.in_use.iter().filter_map(Weak::upgrade).collect();
         let in_use: BTreeSet<_> =
@@ -75,22 +75,22 @@ impl OwnClaims {
             (self.first_id..self.next_id).contains(&claim.id)
                 && !in_use.contains(&(claim.id, &claim.line))
         });
-        stored.into_iter().map(|claim| self.bar(claim)).collect()
+        stored.into_iter().map(|claim| self.block_id_reuse(claim)).collect()
     }
 
     /// Records that the server has answered the removal of a stray claim.
-    pub(crate) fn unbar(&mut self, stray: &Stray) {
+    pub(crate) fn allow_id_reuse(&mut self, stray: &Stray) {
         if stray.is_first_removal {
-            self.barred_ids.remove(&stray.claim.id);
+            self.blocked_ids.remove(&stray.claim.id);
         }
     }
 
-    fn bar(&mut self, claim: Claim) -> Stray {
-        Stray { is_first_removal: self.barred_ids.insert(claim.id), claim }
+    fn block_id_reuse(&mut self, claim: Claim) -> Stray {
+        Stray { is_first_removal: self.blocked_ids.insert(claim.id), claim }
     }
 
     fn take_id(&mut self) -> ClaimId {
-        if let Some(index) = self.free_ids.iter().rposition(|id| !self.barred_ids.contains(id)) {
+        if let Some(index) = self.free_ids.iter().rposition(|id| !self.blocked_ids.contains(id)) {
             return self.free_ids.remove(index);
         }
         let id = self.next_id;
@@ -160,7 +160,7 @@ mod tests {
         let strays = claims.find_strays(stored.into());
         assert_eq!(strays.iter().map(|stray| stray.claim.id).collect::<Vec<_>>(), [finished]);
         assert_ne!(claims.add(claim).claim.id, finished);
-        claims.unbar(&strays[0]);
+        claims.allow_id_reuse(&strays[0]);
         assert_eq!(claims.add(claim).claim.id, finished);
     }
 }

@@ -107,7 +107,7 @@ impl Reconciler {
                     return;
                 }
             }
-            strays.iter().for_each(|stray| own.lock().unbar(stray));
+            strays.iter().for_each(|stray| own.lock().allow_id_reuse(stray));
         });
     }
 

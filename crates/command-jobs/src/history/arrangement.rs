@@ -52,7 +52,7 @@ impl History {
         let mut line = line.fuse().boxed();
         let lists_done = keeps_absent && !self.has_finished;
         let mut matcher = Matcher::new(self, demand);
-        let (indices, new) = matcher.read_ahead(&mut line).await?;
+        let (indices, new) = matcher.index_first_inputs(&mut line).await?;
         matcher.require_demanded()?;
 
         // A command such as `gzip` takes its input away, so the line of an interrupted job lacks
@@ -112,7 +112,10 @@ impl Matcher {
     }
 
     /// Returns the indices of the first inputs, and those inputs that are new.
-    async fn read_ahead(&mut self, line: &mut Inputs) -> Result<(Vec<u64>, Vec<Input>), Invalid> {
+    async fn index_first_inputs(
+        &mut self,
+        line: &mut Inputs,
+    ) -> Result<(Vec<u64>, Vec<Input>), Invalid> {
         let mut indices = Vec::new();
         let mut new = Vec::new();
         let deadline = Instant::now() + READ_AHEAD_TIME.1;

@@ -21,7 +21,7 @@ use crate::link::{Break, End, Session, standard_streams};
 /// After a closed connection, a host waits for a lease divided by this number. A killed submitter
 /// closes its connection too, and its commands must end before their leases do.
 const CLOSED_WAIT_DIVISOR: u32 = 3;
-/// How long a worker waits for an earlier one to end its commands. That one needs less.
+/// How long a worker waits for an earlier one to end its commands. It is longer than that takes.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 

@@ -212,10 +212,9 @@ async fn check_ahead(inputs: Inputs, template: &Template) -> Result<Inputs, Inva
 
         let rows = rows(&input);
         template.expand(Values::new(&rows, 1, 1))?;
-        template
-            .programs_among(Values::new(&rows, 1, 1))
-            .iter()
-            .try_for_each(|program| require_program(program, template.is_one_script()))?;
+        template.programs_among(Values::new(&rows, 1, 1)).iter().try_for_each(|program| {
+            refuse_shell_code_as_program(program, template.is_one_script())
+        })?;
 
         bytes += input
             .iter()
@@ -230,7 +229,7 @@ async fn check_ahead(inputs: Inputs, template: &Template) -> Result<Inputs, Inva
 
 /// Refuses an input in the place of the program that only a shell could run. GNU parallel passes
 /// such an input to a shell.
-fn require_program(name: &[u8], has_shell: bool) -> Result<(), Invalid> {
+fn refuse_shell_code_as_program(name: &[u8], has_shell: bool) -> Result<(), Invalid> {
     if !has_shell && exported_function(name).is_some() {
         let name = printable_truncated(name, 200);
         return Err(Invalid::new(format!("`{name}` is a function, and no shell runs it here"))

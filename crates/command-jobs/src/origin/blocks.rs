@@ -301,7 +301,7 @@ impl Blocks {
     fn check_encoding(&self, start: &[u8]) -> io::Result<Option<String>> {
         let records = &self.splitting.records;
         let has_marks = !records.end.is_empty() || !records.start.is_empty();
-        match compression::format_of(start).filter(|_| has_marks) {
+        match compression::format_by_magic_bytes(start).filter(|_| has_marks) {
             Some(format) => Ok(Some(format!(
                 "the data is compressed with {format}, so its blocks have no records; unpack it \
                  into --pipe, as in `zcat FILE |`, or pass --recend '' to cut at any byte"

@@ -1,7 +1,7 @@
 //! Recognizes compressed data, of which a part means nothing alone.
 
 /// Returns the name of the format with which `start` begins.
-pub(super) const fn format_of(start: &[u8]) -> Option<&'static str> {
+pub(super) const fn format_by_magic_bytes(start: &[u8]) -> Option<&'static str> {
     match start {
         [0x1f, 0x8b, 8, ..] => Some("gzip"),
         [0x1f, 0x9d, ..] => Some("compress"),

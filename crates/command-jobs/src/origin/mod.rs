@@ -158,7 +158,7 @@ impl Origin {
 
     /// Returns the test for a row of inputs that the job itself has made. When the same line
     /// continues a job, `in/*` finds the returned files too.
-    pub fn own_products(
+    pub fn own_output_filter(
         self: &Arc<Self>,
         earlier: Earlier,
     ) -> impl Fn(&Row) -> bool + Send + use<> {

@@ -162,7 +162,7 @@ impl Returns {
         Ok(())
     }
 
-    /// Removes the files of the attempts that have not counted, once the job has stopped. It
+    /// Removes the staged files of discarded attempts, once the job has stopped. It
     /// blocks.
     pub(super) fn finish(&self) -> Result<(), Error> {
         let folders = self.folders.lock().clone();
@@ -243,7 +243,7 @@ fn claim(
 
 /// Moves a staged file or folder to `path`. A folder that exists there keeps its other files.
 fn merge(place: &Path, path: &Path) -> io::Result<()> {
-    if is_untouched(place, path).unwrap_or(false) {
+    if is_identical(place, path).unwrap_or(false) {
         return fs::remove_file(place);
     }
 
@@ -280,7 +280,7 @@ fn merge(place: &Path, path: &Path) -> io::Result<()> {
 
 /// Returns whether the staged file equals the one at `path`. That one then stays, because it can be
 /// a link.
-fn is_untouched(place: &Path, path: &Path) -> io::Result<bool> {
+fn is_identical(place: &Path, path: &Path) -> io::Result<bool> {
     let stamp = |found: fs::Metadata| {
         (found.is_file(), found.len(), found.modified().ok(), found.permissions())
     };

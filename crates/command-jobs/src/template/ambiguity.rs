@@ -65,7 +65,10 @@ pub fn find_doubt(
             }),
             _ if is_code_of_a_shell => false,
             _ if is_escaped(before, word) || reads_exported_variable(word) => true,
-            _ => starts_as_code(word) || !is_own_language(before, word) && has_code(before, word),
+            _ => {
+                starts_as_code(word)
+                    || !is_parsed_by_program(before, word) && has_code(before, word)
+            }
         }
     });
 
@@ -134,7 +137,7 @@ fn reads_exported_variable(word: &[u8]) -> bool {
 }
 
 /// Returns whether the program reads the word with rules of its own.
-fn is_own_language(before: &[&[u8]], word: &[u8]) -> bool {
+fn is_parsed_by_program(before: &[&[u8]], word: &[u8]) -> bool {
     let is_interpreted = before.iter().any(|earlier| is_among(program(earlier), INTERPRETERS));
     let is_path = word.starts_with(b"~/") || starts_with_variable(word) || is_glob_of_input(word);
     let has_space = has_space(word);

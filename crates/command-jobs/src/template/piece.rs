@@ -68,13 +68,19 @@ impl Piece {
             Self::Text(text) => vec![text.clone()],
             Self::Sequence => vec![values.sequence.to_string().into()],
             Self::Slot => vec![values.slot.to_string().into()],
-            Self::Input(Column::All, part) => row.iter().map(|value| part.of(value)).collect(),
+            Self::Input(Column::All, part) => {
+                row.iter().map(|value| part.extract_from(value)).collect()
+            }
             Self::Input(Column::OfInput(column), part) => {
-                vec![nth(row.iter(), *column).map(|value| part.of(value)).unwrap_or_default()]
+                vec![
+                    nth(row.iter(), *column)
+                        .map(|value| part.extract_from(value))
+                        .unwrap_or_default(),
+                ]
             }
             Self::Input(Column::OfBatch(column), part) => {
                 nth(values.batch.iter().flatten(), *column)
-                    .map(|value| part.of(value))
+                    .map(|value| part.extract_from(value))
                     .into_iter()
                     .collect()
             }
@@ -219,7 +225,7 @@ impl Part {
     }
 
     /// Returns this part of `path`.
-    fn of(&self, path: &[u8]) -> Vec<u8> {
+    fn extract_from(&self, path: &[u8]) -> Vec<u8> {
         let last_slash = |path: &[u8]| path.iter().rposition(|byte| *byte == b'/');
         let name = last_slash(path).map_or(0, |slash| slash + 1);
 

@@ -132,7 +132,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
 
     pub(super) async fn receive_frame(&mut self) -> io::Result<Frame> {
         let length = timeout(self.silence_max, self.stream.read_u32()).await?? as usize;
-        let frame = self.read(length, Message::BYTES_MAX, || {}).await?;
+        let frame = self.read_bytes(length, Message::BYTES_MAX, || {}).await?;
         Frame::decode(&frame).map_err(io::Error::other)
     }
 
@@ -143,12 +143,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
         on_arrival: impl Fn(),
     ) -> io::Result<Vec<u8>> {
         match self.receive().await? {
-            Message::Data(length) => self.read(length as usize, limit, on_arrival).await,
+            Message::Data(length) => self.read_bytes(length as usize, limit, on_arrival).await,
             _ => Err(unexpected()),
         }
     }
 
-    async fn read(
+    async fn read_bytes(
         &mut self,
         length: usize,
         limit: usize,

@@ -19,7 +19,7 @@ pub(super) enum Machine {
 }
 
 impl Machine {
-    pub(super) fn saga<'a>(
+    pub(super) fn replay_saga<'a>(
         steps: impl Iterator<Item = &'a After>,
         answers: &[(Operation, usize, bool)],
         is_cancelled: bool,
@@ -42,7 +42,11 @@ impl Machine {
         Self::Saga(machine)
     }
 
-    pub(super) fn tcc(count: usize, is_confirmed: Option<bool>, settled: &BTreeSet<usize>) -> Self {
+    pub(super) fn replay_tcc(
+        count: usize,
+        is_confirmed: Option<bool>,
+        settled: &BTreeSet<usize>,
+    ) -> Self {
         let mut machine = Tcc::default();
         for _ in 0..count {
             machine.enlist();

@@ -33,7 +33,7 @@ const STEPS_MAX: usize = 1_000;
 #[derive(Clone, Debug, Default)]
 #[must_use = "pass it to `Coordinator::start`"]
 pub struct Plan {
-    pub(super) definition: Definition,
+    pub(super) definition: PlanJson,
     mistake: Option<Error>,
 }
 
@@ -45,7 +45,7 @@ pub struct Action(Result<Branch, Error>);
 /// The JSON form of a plan.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with `steps`")]
-pub(super) struct Definition {
+pub(super) struct PlanJson {
     steps: Vec<Branch>,
     #[serde(default)]
     headers: Headers,
@@ -63,7 +63,7 @@ impl Plan {
     /// # Errors
     /// [`ErrorKind::Input`] for invalid JSON, an unknown field or no steps.
     pub fn from_json(json: &str) -> Result<Self, Error> {
-        let definition: Definition = serde_json::from_str(json).map_err(invalid_json)?;
+        let definition: PlanJson = serde_json::from_str(json).map_err(invalid_json)?;
         if definition.steps.is_empty() {
             return Err(invalid("the saga has no steps").with_hint("add at least one step"));
         }
@@ -114,7 +114,7 @@ impl Plan {
 
     pub(super) fn into_record(self) -> Result<Record, Error> {
         self.mistake.map_or(Ok(()), Err)?;
-        let Definition { mut steps, mut headers, timeout_seconds } = self.definition;
+        let PlanJson { mut steps, mut headers, timeout_seconds } = self.definition;
         if steps.len() > STEPS_MAX {
             return Err(invalid(format!("a saga has at most {STEPS_MAX} steps")));
         }
@@ -145,8 +145,8 @@ impl Plan {
     }
 }
 
-impl From<Definition> for Plan {
-    fn from(definition: Definition) -> Self {
+impl From<PlanJson> for Plan {
+    fn from(definition: PlanJson) -> Self {
         Self { definition, mistake: None }
     }
 }

@@ -292,8 +292,10 @@ impl Record {
     fn machine(&self) -> Machine {
         let steps = self.steps.iter().map(|step| &step.after);
         match self.kind {
-            Kind::Saga => Machine::saga(steps, &self.answers, self.is_cancelled),
-            Kind::Tcc => Machine::tcc(self.reservations.len(), self.is_confirmed, &self.settled),
+            Kind::Saga => Machine::replay_saga(steps, &self.answers, self.is_cancelled),
+            Kind::Tcc => {
+                Machine::replay_tcc(self.reservations.len(), self.is_confirmed, &self.settled)
+            }
         }
     }
 

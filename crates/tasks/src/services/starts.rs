@@ -11,7 +11,7 @@ use althing_work::work::Failure;
 use serde::{Deserialize, Serialize};
 
 use super::body::invalid_json;
-use super::plan::Definition;
+use super::plan::PlanJson;
 use super::record::Record;
 use super::{Coordinator, Plan, check_id, id_in_use};
 
@@ -36,7 +36,7 @@ struct Fingerprints {
 #[derive(Serialize, Deserialize)]
 struct Start {
     id: String,
-    saga: Definition,
+    saga: PlanJson,
     /// The time in the outbox counts too.
     deadline: Option<u64>,
 }

@@ -235,11 +235,13 @@ impl Workflow {
 
     fn machine(&self) -> Machine {
         match self {
-            Self::Saga { saga, answers, is_cancelled } => {
-                Machine::saga(saga.steps.iter().map(|step| &step.after), answers, *is_cancelled)
-            }
+            Self::Saga { saga, answers, is_cancelled } => Machine::replay_saga(
+                saga.steps.iter().map(|step| &step.after),
+                answers,
+                *is_cancelled,
+            ),
             Self::Tcc { reservations, is_confirmed, settled } => {
-                Machine::tcc(reservations.len(), *is_confirmed, settled)
+                Machine::replay_tcc(reservations.len(), *is_confirmed, settled)
             }
         }
     }

@@ -117,7 +117,7 @@ impl Sweep<'_> {
             return Ok(*last);
         }
 
-        let failing = match Box::pin(self.examine(id, revision)).await {
+        let failing = match Box::pin(self.sweep_one(id, revision)).await {
             Err(error) if is_undecodable(&error) => {
                 logging::warn!(transaction = id, "the entry is not a transaction; delete it");
                 None
@@ -130,7 +130,7 @@ impl Sweep<'_> {
     }
 
     /// Returns the number of its failing calls, or `None` if it is finished.
-    async fn examine(&self, id: &str, revision: u64) -> Result<Option<usize>, Error> {
+    async fn sweep_one(&self, id: &str, revision: u64) -> Result<Option<usize>, Error> {
         let Shared { store, has_older_peer, .. } = self.shared;
         let Some(mut stored) = store.load(id).await? else { return Ok(None) };
 

@@ -82,7 +82,8 @@ struct Calls<'a> {
 type BusyUntil = BTreeMap<Call, Duration>;
 
 impl<'a> Turn<'a> {
-    /// Returns the time until this message is needed again.
+    /// Advances the transaction, and makes its due calls. Returns the time until this message is
+    /// needed again, or `None` if it is done.
     async fn run(self, reply: Option<&(Ticket, Answer)>) -> Result<Option<Duration>, Error> {
         let mut found = self.shared.store.load_named(self.id).await?;
         if let Some((ticket, answer)) = reply {

@@ -62,7 +62,7 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
         Err(Error::new(ErrorKind::Input, format!("the task `{name}` {fault}")))
     }
 
-    /// Starts a consumer that suits all tasks.
+    /// Starts a consumer with the highest limit of attempts that any task has.
     pub async fn start(&mut self, builder: ConsumerBuilder) -> Result<Consumer, Error> {
         let default = builder.attempts_max();
         let attempts =

@@ -46,7 +46,8 @@ impl Inbox {
         let parameters = [Parameter::Text(Some(&consumer)), Parameter::Text(Some(id))];
         transaction.check_in_sync().await?;
 
-        Ok(self.is_new(transaction.execute(insert(E::DIALECT), &parameters).await?))
+        Ok(self
+            .is_new_or_count_duplicate(transaction.execute(insert(E::DIALECT), &parameters).await?))
     }
 
     /// Like [`Self::accept`], for `rusqlite`.
@@ -63,7 +64,11 @@ impl Inbox {
         let id = id_of(message)?;
         let parameters = [Parameter::Text(Some(&consumer)), Parameter::Text(Some(id))];
         let insert = insert(Dialect::Sqlite);
-        Ok(self.is_new(super::executor::execute_blocking(transaction, insert, &parameters)?))
+        Ok(self.is_new_or_count_duplicate(super::executor::execute_blocking(
+            transaction,
+            insert,
+            &parameters,
+        )?))
     }
 
     /// Deletes the IDs that are older than `age`, in batches, and returns their number. A duplicate
@@ -115,7 +120,7 @@ impl Inbox {
         self.name.as_ref().map(GroupName::to_string).map_err(Clone::clone)
     }
 
-    fn is_new(&self, inserted: u64) -> bool {
+    fn is_new_or_count_duplicate(&self, inserted: u64) -> bool {
         if let (0, Ok(name)) = (inserted, &self.name) {
             let queue = name.queue();
             let group = Some(name.group());

@@ -311,7 +311,8 @@ impl<C: Connection> DatabaseState<C> {
             .is_empty())
     }
 
-    /// Fails while the database is blocked, so that the client does not use up its connections.
+    /// Fails while too many statements that timed out still run, so that the client does not use up
+    /// its connections.
     pub(super) async fn check_not_blocked(&self) -> Result<(), StatementError> {
         self.overdue.check(C::DIALECT, |query| self.run_even_if_blocked(query)).await
     }
@@ -514,7 +515,7 @@ impl<C: Connection> Resolver for DatabaseState<C> {
 
     async fn add_lasting_marker(&self, marker: &str) -> Result<(), StatementError> {
         // A MySQL replica lets a privileged user write.
-        if !self.run(C::DIALECT.find_read_only_sql()).await?.is_empty() {
+        if !self.run(C::DIALECT.is_replica_sql()).await?.is_empty() {
             return Err(StatementError { code: None, message: "it is read-only".to_owned() });
         }
         let insert = C::DIALECT.insert_lasting_marker_sql(marker);

@@ -184,7 +184,7 @@ impl Dialect {
     }
 
     /// Selects a row if the server is not a primary.
-    pub(super) const fn find_read_only_sql(self) -> &'static str {
+    pub(super) const fn is_replica_sql(self) -> &'static str {
         match self {
             Self::Postgres => "SELECT 1 WHERE pg_is_in_recovery()",
             Self::MySql => "SELECT 1 FROM DUAL WHERE CONCAT(@@read_only) NOT IN ('0', 'OFF')",

@@ -29,7 +29,7 @@ use super::{Crashes, Failed, Slots, Task};
 use crate::queue::retry::{Denials, persist};
 use crate::queue::{Consumer, Delivery, Settled};
 use crate::work::roster::{Membership, Source};
-use crate::work::{self, Ending, Finish, Interrupt, Limits, Run, spawned};
+use crate::work::{self, Ending, Finish, Interrupt, Limits, Run, spawn_aborting_on_drop};
 
 /// The number of workers that a task may kill before it fails.
 const ATTEMPTS_MAX: u32 = 3;
@@ -173,7 +173,8 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
 
         let RunningJob { run, store, .. } = &*source.job;
         let handler = Arc::new(handler);
-        let start = |offer| spawned(source.job.clone().run_task(offer, handler.clone()));
+        let start =
+            |offer| spawn_aborting_on_drop(source.job.clone().run_task(offer, handler.clone()));
 
         let mut is_stopping = false;
         let stop = async {

@@ -393,11 +393,11 @@ impl State {
     /// Ends the claim of a message that must not start.
     pub(super) fn settle_unstarted(&mut self, receipt: Receipt, term: Term, outcome: Outcome) {
         self.holds.insert(receipt, Arc::new(Hold::new(term)));
-        self.settle_without_holder(receipt, outcome);
+        self.force_settle(receipt, outcome);
     }
 
     /// Ends a delivery without its holder.
-    pub(super) fn settle_without_holder(&mut self, receipt: Receipt, outcome: Outcome) {
+    pub(super) fn force_settle(&mut self, receipt: Receipt, outcome: Outcome) {
         let Some(hold) = self.holds.get(&receipt).cloned() else { return };
         self.outcomes.push_back(QueuedOutcome {
             request: (receipt, outcome),

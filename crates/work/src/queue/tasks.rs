@@ -68,7 +68,7 @@ async fn renew(inventory: &Inventory, renewer: &Renewer, tick: Duration) {
 
         for (receipt, deadline) in inventory.with(|state| state.deadlines.take_overdue()) {
             let outcome = deadline.report(&inventory.name);
-            inventory.update(|state| state.settle_without_holder(receipt, outcome));
+            inventory.update(|state| state.force_settle(receipt, outcome));
         }
 
         if inventory.with(|state| !state.holds.is_empty()) {

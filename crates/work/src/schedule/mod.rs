@@ -29,7 +29,7 @@ pub use self::status::{Status, list, list_page};
 pub use self::trigger::{Triggers, trigger};
 use self::turns::Turn;
 use crate::queue::{GroupName, Message, Queue};
-use crate::work::{Failure, Interrupt, Run, Worker, drained_error, spawned};
+use crate::work::{Failure, Interrupt, Run, Worker, drained_error, spawn_aborting_on_drop};
 
 /// Maximum wait for storing how a tick has ended, and for releasing the lock.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -121,7 +121,7 @@ impl Schedule {
         let act = |run, turn: Turn| {
             let schedule = self.clone();
             let handler = handler.clone();
-            spawned(async move {
+            spawn_aborting_on_drop(async move {
                 let tick = turn.tick;
                 let interrupt = Interrupt::default();
                 let work = async { handler(tick, interrupt.clone()).await };

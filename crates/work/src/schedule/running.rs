@@ -26,7 +26,8 @@ use crate::work::{Ending, Failure, Finish, Interrupt, Limits, Run, Worker};
 const OVERLAP_MARGIN: Duration = Duration::from_secs(6);
 
 impl Schedule {
-    /// Passes each turn to `act`. With a `destination`, a turn waits for the message before it.
+    /// Passes each turn to `act`. With a `destination`, a turn waits until the message of the
+    /// previous one is finished.
     pub(super) async fn serve<F: Future<Output = Result<(), Error>>>(
         &self,
         worker: &Worker,

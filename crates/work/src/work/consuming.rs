@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::failure::Next;
 use super::roster::Source;
-use super::run::{Finish, Limits, Run, drained_error, spawned};
+use super::run::{Finish, Limits, Run, drained_error, spawn_aborting_on_drop};
 use super::{Attempt, Ending, Failure, Interrupt, Worker};
 use crate::queue::retry::Denials;
 use crate::queue::{Consumer, Delivery, Settled};
@@ -106,7 +106,8 @@ impl Consuming {
         let run = Run::new(&worker, Source::new("queue", consumer.names()));
 
         let handler = Arc::new(handler);
-        let start = |offer| spawned(attempt(run.clone(), offer, handler.clone(), confirms));
+        let start =
+            |offer| spawn_aborting_on_drop(attempt(run.clone(), offer, handler.clone(), confirms));
         let offers = offers(&worker, &consumer, intake, admit);
         let result = run.serve(&consumer.client, pending(), offers, start).await;
 

@@ -22,7 +22,7 @@ pub use interrupt::{Ending, Interrupt};
 #[cfg(feature = "schedules")]
 pub(crate) use run::drained_error;
 #[cfg(any(feature = "jobs", feature = "schedules"))]
-pub(crate) use run::{Finish, Limits, Run, spawned};
+pub(crate) use run::{Finish, Limits, Run, spawn_aborting_on_drop};
 pub use slots::Slots;
 
 use self::slots::Phase;

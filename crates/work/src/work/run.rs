@@ -223,7 +223,7 @@ fn panicked<T, E>(panic: Box<dyn Any + Send>) -> Finish<T, E> {
 }
 
 /// Runs an attempt as a Tokio task, which ends when the returned future is dropped.
-pub(crate) fn spawned(
+pub(crate) fn spawn_aborting_on_drop(
     attempt: impl Future<Output = Result<(), Error>> + Send + 'static,
 ) -> impl Future<Output = Result<(), Error>> + Send {
     struct AbortOnDrop(AbortHandle);

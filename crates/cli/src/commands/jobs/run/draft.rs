@@ -167,7 +167,7 @@ impl Draft {
         let held_back = HeldBack::default();
         let inputs = match lists {
             Some(mut lists) => {
-                lists.opened = lists.opened.without(origin.own_products(earlier));
+                lists.opened = lists.opened.without(origin.own_output_filter(earlier));
                 if let Some(history) = history.as_ref().filter(|_| !arguments.add_new) {
                     let is_held_back = history.hold_back(lists.has_words, held_back.clone());
                     lists.opened = lists.opened.without(is_held_back);

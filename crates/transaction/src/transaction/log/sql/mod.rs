@@ -246,7 +246,7 @@ fn take_lease(url: &mut EngineUrl) -> Result<Duration, Error> {
 
 async fn check_server(session: &Session, dialect: Dialect) -> Result<(), Error> {
     // A MySQL replica lets a privileged user write, which would fork the log.
-    if !session.run_with_retry(dialect.find_read_only_sql()).await?.is_empty() {
+    if !session.run_with_retry(dialect.is_replica_sql()).await?.is_empty() {
         return Err(Error::new(ErrorKind::Server, "the server of the decision log is read-only")
             .with_hint("use the URL of the primary"));
     }
