@@ -10,6 +10,7 @@ pub mod gossip;
 pub mod health;
 #[cfg(feature = "jobs")]
 pub mod jobs;
+pub mod kv;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub mod outbox;
 pub mod queue;
@@ -44,7 +45,7 @@ pub use althing_engines::etcd::cluster;
 pub use althing::Althing;
 pub use althing_client::{
     Acquire, Arrive, AsClient, Barrier, Client, Election, Group, Guard, Lock, Loss, Observer,
-    RwLock, Semaphore, Watch, kv,
+    RwLock, Semaphore, Watch,
 };
 #[expect(deprecated, reason = "the former name stays available")]
 pub use engine::Place;

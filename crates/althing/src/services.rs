@@ -49,6 +49,5 @@ pub use althing_tasks::services::{Census, SentStarts, TRACE_HEADERS, shown_body,
 #[deprecated(since = "0.2.0", note = "use `Workflow`")]
 pub use althing_tasks::services::Workflow as Work;
 
-/// Former name of [`FailingCall`].
-#[deprecated(since = "0.2.0", note = "use `FailingCall`")]
-pub type Trouble = FailingCall;
+#[expect(deprecated, reason = "the former names stay available")]
+pub use althing_tasks::services::Trouble;

@@ -69,22 +69,5 @@ pub use althing_transaction::transaction::{Sqlite, SqliteConnection};
 #[deprecated(since = "0.2.0", note = "use `InDoubtReason`")]
 pub use althing_transaction::transaction::InDoubtReason as DoubtKind;
 
-/// Former name of [`InDoubt`].
-#[deprecated(since = "0.2.0", note = "use `InDoubt`")]
-pub type Doubt = InDoubt;
-
-/// Former name of [`SweepReport`].
-#[deprecated(since = "0.2.0", note = "use `SweepReport`")]
-pub type Findings = SweepReport;
-
-/// Former name of [`BranchHandle`].
-#[deprecated(since = "0.2.0", note = "use `BranchHandle`")]
-pub type On<C> = BranchHandle<C>;
-
-/// Former name of [`TransactionsBuilder`].
-#[deprecated(since = "0.2.0", note = "use `TransactionsBuilder`")]
-pub type Opening = TransactionsBuilder;
-
-/// Former name of [`StatementError`].
-#[deprecated(since = "0.2.0", note = "use `StatementError`")]
-pub type Refusal = StatementError;
+#[expect(deprecated, reason = "the former names stay available")]
+pub use althing_transaction::transaction::{Doubt, Findings, On, Opening, Refusal};
