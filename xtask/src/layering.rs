@@ -51,17 +51,31 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
     (&["althing-etcd-api", "althing-keyspace"], &["althing-etcd-file"]),
     (&["althing-etcd-file"], &["althing-node"]),
     (&["althing-node", "althing-engine-api"], &["althing-embedded"]),
-    (&["althing-embedded", "althing-etcd-client"], &["althing-engines"]),
-    (&["althing-engine-api", "althing-tls"], &["althing-brokers"]),
-    (&["althing-brokers"], &["althing-engines"]),
+    (&["althing-engine-api", "althing-macros"], &["althing-engines-memory"]),
+    (
+        &["althing-engine-api", "althing-macros", "althing-spawn", "althing-tls"],
+        &["althing-brokers", "althing-engines-etcd", "althing-engines-sql"],
+    ),
+    (&["althing-etcd-client"], &["althing-engines-etcd"]),
+    (
+        &[
+            "althing-brokers",
+            "althing-embedded",
+            "althing-engines-etcd",
+            "althing-engines-memory",
+            "althing-engines-sql",
+        ],
+        &["althing-engines"],
+    ),
     (&["async-io", "async-net"], &["althing-engines"]),
     // The subjects of the library.
     (&["althing-engine-api", "althing-macros", "althing-spawn"], &["althing-client"]),
     (&["althing-client", "althing-ring"], &["althing-work"]),
     (&["althing-client", "althing-swarm", "althing-tls"], &["althing-share"]),
-    (&["althing-engines", "althing-work"], &["althing-transaction"]),
-    (&["althing-transaction"], &["althing-tasks"]),
-    (&["althing-share", "althing-tasks"], &["althing"]),
+    (&["althing-atomic-commit", "althing-storage", "althing-work"], &["althing-transaction"]),
+    (&["althing-engines-etcd", "althing-engines-sql"], &["althing-transaction"]),
+    (&["althing-engines-memory", "althing-transaction"], &["althing-tasks"]),
+    (&["althing-engines", "althing-share", "althing-tasks"], &["althing"]),
     (&["althing", "althing-process", "althing-text"], &["althing-command-jobs"]),
     (&["althing"], &["althing-monitor"]),
     (&["althing-monitor"], &["althing-cli", "althing-python"]),
@@ -74,7 +88,7 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
 ];
 
 /// The tests and examples of a subject may use these too.
-const FOR_TESTS_OF_SUBJECTS: &[&str] = &["althing", "althing-engines"];
+const FOR_TESTS_OF_SUBJECTS: &[&str] = &["althing", "althing-engines-memory"];
 const SUBJECTS: &[&str] =
     &["althing-client", "althing-share", "althing-tasks", "althing-transaction", "althing-work"];
 
@@ -196,6 +210,9 @@ mod tests {
             ("althing-sim", "althing-etcd-api"),
             ("althing-etcd-api", "althing-core"),
             ("althing-node", "althing-cli"),
+            ("althing-tasks", "althing-node"),
+            ("althing-transaction", "althing-brokers"),
+            ("althing-work", "althing-engines-sql"),
             ("althing-cli", "althing-bench"),
             ("althing-bench", "xtask"),
         ] {

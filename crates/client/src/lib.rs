@@ -16,7 +16,6 @@ mod client;
 pub mod kv;
 mod last_error;
 mod locks;
-pub mod logging;
 pub mod observe;
 #[cfg(feature = "route")]
 pub mod route;
@@ -24,6 +23,7 @@ mod shutdown;
 pub mod term;
 mod weaknesses;
 
+pub use althing_engine_api::support::logging;
 pub use client::{AsClient, Client};
 pub use kv::{Kv, KvWatch};
 pub use locks::{

@@ -111,7 +111,7 @@ mod tests {
         const TASKS: usize = 32;
         let runtime = || Builder::new_current_thread().enable_all().build().expect("a runtime");
         let client = runtime().block_on(async {
-            let client = Client::with_engine(althing_engines::private_memory());
+            let client = Client::with_engine(althing_engines_memory::private_memory());
             for number in 0..TASKS {
                 // One lease each, so that some tasks are dropped before their sentinel.
                 let lease = Duration::from_secs(600 + number as u64);

@@ -5,55 +5,14 @@
 //!
 //! # Reading this crate
 //!
-//! - An engine stores wait queues and messages, and `memory` is the plainest. One shared rule
-//!   decides which member holds a resource, except for PostgreSQL's advisory locks. `idle.rs`
-//!   decides when an idle consumer asks again.
+//! - Redis and ZooKeeper are here. An engine that a subject of the library needs has a crate of its
+//!   own, so that the subject waits for no other driver.
+//! - An engine stores wait queues and messages. One shared rule decides which member holds a
+//!   resource, except for PostgreSQL's advisory locks.
 //! - `redis/server.rs` repeats a script after a failover only if no node has executed it.
-//! - `sql/pool.rs` and `slots.rs` bound the connections. `primary.rs` beside them chooses the
-//!   server, from what each driver's `role.rs` finds.
-//! - `sql/migrations.rs` has the rules for changing a table or routine in a user's database.
-//!   `requests.rs` and `message_requests.rs` list the calls.
 
-#[cfg(feature = "etcd")]
-pub mod etcd;
-#[cfg(any(
-    feature = "etcd",
-    feature = "mysql",
-    feature = "postgres",
-    feature = "redis",
-    feature = "sqlite"
-))]
-mod idle;
-#[cfg(any(feature = "etcd", feature = "zookeeper"))]
-mod member_names;
-mod memory;
-#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-pub mod migrations;
-#[cfg(feature = "mysql")]
-pub mod mysql;
-#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-pub mod outbox;
-#[cfg(feature = "postgres")]
-pub mod postgres;
 #[cfg(feature = "redis")]
 mod redis;
-#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-#[cfg_attr(
-    not(all(feature = "mysql", feature = "postgres", feature = "sqlite")),
-    allow(dead_code, unused_imports, reason = "each SQL engine uses only a part of this module")
-)]
-mod sql;
-#[cfg(feature = "sqlite")]
-pub mod sqlite;
-#[cfg(any(
-    feature = "etcd",
-    feature = "mysql",
-    feature = "postgres",
-    feature = "redis",
-    feature = "sqlite",
-    feature = "zookeeper"
-))]
-mod stored_claim;
 #[cfg(feature = "zookeeper")]
 mod zookeeper;
 
@@ -61,10 +20,21 @@ use std::sync::Arc;
 
 use althing_engine_api::EngineUrl;
 use althing_engine_api::engine::Engine;
+use althing_engine_api::support::schemes::scheme_with_driver;
 use althing_engine_api::{Error, ErrorKind, PasswordSource};
 use althing_macros::compile_once;
 
-pub use memory::private_memory;
+#[cfg(feature = "etcd")]
+pub use althing_engines_etcd::etcd;
+pub use althing_engines_memory::private_memory;
+#[cfg(feature = "mysql")]
+pub use althing_engines_sql::mysql;
+#[cfg(feature = "postgres")]
+pub use althing_engines_sql::postgres;
+#[cfg(feature = "sqlite")]
+pub use althing_engines_sql::sqlite;
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+pub use althing_engines_sql::{migrations, outbox};
 
 /// Connects to the engine that the URL's scheme selects.
 #[compile_once]
@@ -72,7 +42,7 @@ pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     // Refuses a source that the engine would take for an unknown option.
     PasswordSource::take(&mut url.clone())?;
     match url.scheme() {
-        "mem" => url.finish().map(|()| memory::open(url)),
+        "mem" => url.finish().map(|()| althing_engines_memory::open(url)),
         #[cfg(feature = "embedded")]
         "althing" => althing_embedded::open(url, etcd::open_embedded).await,
         #[cfg(feature = "etcd")]
@@ -84,11 +54,11 @@ pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
         | "rediss+cluster" | "valkey" | "valkeys" | "valkey+sentinel" | "valkeys+sentinel"
         | "valkey+cluster" | "valkeys+cluster" => redis::open(url).await,
         #[cfg(feature = "mysql")]
-        "mysql" => mysql::open(url).await,
+        "mysql" => althing_engines_sql::open(url).await,
         #[cfg(feature = "postgres")]
-        "postgres" | "postgresql" => postgres::open(url).await,
+        "postgres" | "postgresql" => althing_engines_sql::open(url).await,
         #[cfg(feature = "sqlite")]
-        "sqlite" => sqlite::open(url).await,
+        "sqlite" => althing_engines_sql::open(url).await,
         #[cfg(feature = "amqp")]
         "amqp" | "amqps" => althing_brokers::open_amqp(url).await,
         #[cfg(feature = "nats")]
@@ -123,17 +93,6 @@ const SCHEMES: [(&str, Option<&str>); 21] = [
     ("nats", Some("nats")),
     ("kafka", Some("kafka")),
 ];
-
-/// Explains a scheme of SQLAlchemy, such as `postgresql+psycopg`.
-fn scheme_with_driver(scheme: &str) -> Option<Error> {
-    let own = match scheme.split('+').next()? {
-        "mariadb" => "mysql",
-        database @ ("mysql" | "postgres" | "postgresql" | "sqlite") => database,
-        _ => return None,
-    };
-    let error = Error::new(ErrorKind::Input, format!("unknown engine `{scheme}:`"));
-    (own != scheme).then(|| error.with_hint(format!("write `{own}:` instead")))
-}
 
 fn unknown_scheme(scheme: &str) -> Error {
     if let Some(error) = scheme_with_driver(scheme) {

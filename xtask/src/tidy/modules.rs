@@ -11,7 +11,7 @@ const FOLDERS: [(&str, &str); 9] = [
     ("crates/cli/src/commands/", "crate::commands::"),
     ("crates/client/src/", "crate::"),
     ("crates/command-jobs/src/", "crate::"),
-    ("crates/engines/src/", "crate::"),
+    ("crates/engines-sql/src/", "crate::"),
     ("crates/tasks/src/", "crate::"),
     ("crates/transaction/src/", "crate::"),
     ("crates/work/src/", "crate::"),

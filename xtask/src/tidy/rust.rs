@@ -8,8 +8,17 @@ const LINES_MAX: usize = 1000;
 const COLUMNS_MAX: usize = 100;
 /// The code that may ask for the operating system. Python's module replaces calls of the C library.
 const KNOWS_THE_SYSTEM: [&str; 4] = ["os/", "python/", "conformance/", "testbed/"];
-/// The crates whose logs have the targets of `althing`.
-const SUBJECTS: [&str; 5] = ["client", "share", "tasks", "transaction", "work"];
+/// The crates whose logs have the targets of another crate.
+const INNER_CRATES: [&str; 8] = [
+    "client",
+    "engines-etcd",
+    "engines-memory",
+    "engines-sql",
+    "share",
+    "tasks",
+    "transaction",
+    "work",
+];
 
 pub(crate) fn check(file: &File) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -24,8 +33,8 @@ pub(crate) fn check(file: &File) -> Vec<Finding> {
     let is_portable = file.path.strip_prefix("crates/").is_some_and(|path| {
         path.contains("/src/") && !KNOWS_THE_SYSTEM.iter().any(|name| path.starts_with(name))
     });
-    let is_subject =
-        SUBJECTS.iter().any(|name| file.path.starts_with(&format!("crates/{name}/src")));
+    let is_inner =
+        INNER_CRATES.iter().any(|name| file.path.starts_with(&format!("crates/{name}/src")));
 
     for (number, line) in (1..).zip(file.text.lines()) {
         let is_particular = line.contains("\"/proc") || line.contains("target_os");
@@ -35,7 +44,7 @@ pub(crate) fn check(file: &File) -> Vec<Finding> {
         let is_plain_log = ["trace", "debug", "info", "warn", "error", "debug_span", "info_span"]
             .iter()
             .any(|level| line.contains(&format!("tracing::{level}!")));
-        if is_subject && is_plain_log && !line.contains("target:") {
+        if is_inner && is_plain_log && !line.contains("target:") {
             find(number, "this changes the target of a log; use the macros of `logging`");
         }
         if line.chars().count() > COLUMNS_MAX {

@@ -438,7 +438,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_delayed_payload_update_is_overwritten() {
-        let client = Client::with_engine(althing_engines::private_memory());
+        let client = Client::with_engine(althing_engines_memory::private_memory());
         let election = client.election("leader");
         let lease = Duration::from_secs(1);
         let guard =

@@ -214,7 +214,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_round_excludes_the_parties_of_the_previous_round() {
-        let client = Client::with_engine(althing_engines::private_memory());
+        let client = Client::with_engine(althing_engines_memory::private_memory());
         let barrier = client.barrier("gate", 2);
         let round = |members: &[Member], own| {
             let last = barrier.last_token_of_round(members, Token::new(own).expect("not zero"));

@@ -220,7 +220,7 @@ mod tests {
     /// The work blocks the only thread, which would renew the lease and notice its expiry.
     #[tokio::test]
     async fn work_that_blocks_its_thread_for_too_long_has_lost_the_lock() {
-        let client = Client::with_engine(althing_engines::private_memory());
+        let client = Client::with_engine(althing_engines_memory::private_memory());
         let lease = Duration::from_secs(1);
         let guard = client.lock("job").acquire().lease(lease).await.expect("the lock is free");
         let work = guard.run(async { std::thread::sleep(2 * lease) });

@@ -74,7 +74,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_lock_is_free_after_a_timed_out_wait_and_after_a_drop() {
-        let client = Client::with_engine(althing_engines::private_memory());
+        let client = Client::with_engine(althing_engines_memory::private_memory());
         let lock = client.lock("job");
         let guard = lock.acquire().await.expect("the lock is free");
         let waited = lock.acquire().wait(Duration::from_millis(1)).await;
@@ -86,7 +86,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_dropped_guard_is_not_listed() {
-        let client = Client::with_engine(althing_engines::private_memory());
+        let client = Client::with_engine(althing_engines_memory::private_memory());
         drop(client.lock("job").acquire().await.expect("the lock is free"));
         assert_eq!(client.list_members(Kind::Lock, "job").await.expect("a list"), []);
     }

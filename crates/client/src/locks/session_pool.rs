@@ -195,7 +195,7 @@ mod tests {
     /// The memory engine never blocks, so only the explicit yield lets other tasks run.
     #[tokio::test]
     async fn getting_a_session_yields_to_a_due_renewal() {
-        let client = Client::with_engine(althing_engines::private_memory());
+        let client = Client::with_engine(althing_engines_memory::private_memory());
         let sessions = SessionPool::new(client.engine().clone());
         let settings = LeaseSettings { lease: Duration::from_secs(1), delay: Duration::ZERO };
         let session = sessions.get_or_open(settings).await.expect("a lease");

@@ -4,9 +4,14 @@ pub mod batch;
 pub mod consuming;
 pub mod cursor;
 pub mod hash;
+pub mod idle;
+pub mod logging;
 pub mod login;
+pub mod member_names;
 pub mod pem;
 pub mod runtime_probe;
+pub mod schemes;
+pub mod stored_claim;
 
 /// A node of a cluster that runs in this process. Dropping it stops the node.
 pub trait LocalNode: Send + Sync {

@@ -13,6 +13,7 @@ use althing_engine_api::queue::{
 };
 use althing_engine_api::support::consuming::{claim_or_wait, log_burial};
 use althing_engine_api::support::cursor::Cursor;
+use althing_engine_api::support::idle::{Idle, SAFETY_POLL};
 use althing_engine_api::{Error, ErrorKind};
 use althing_macros::prove_send_once;
 use async_trait::async_trait;
@@ -23,7 +24,6 @@ use super::directory::Directory;
 use super::pubsub::Listener;
 use super::server::Server;
 use super::wait_queues::microseconds;
-use crate::idle::{Idle, SAFETY_POLL};
 
 static GUARANTEES: QueueGuarantees = QueueGuarantees::complete(Wakes::Told);
 

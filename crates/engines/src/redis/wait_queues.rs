@@ -6,13 +6,13 @@ use std::time::Duration;
 use althing_engine_api::engine::{
     Access, Claim, Kind, Lease, Member, QueuePosition, Resource, Token, WaitQueues,
 };
+use althing_engine_api::support::stored_claim::stored_claim;
 use althing_engine_api::{Error, ErrorKind};
 use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
 use super::Redis;
-use crate::stored_claim::stored_claim;
 
 /// Minimum lease duration, longer than an intercontinental round trip.
 pub(super) const LEASE_MIN: Duration = Duration::from_millis(500);

@@ -24,9 +24,9 @@ use std::time::Duration;
 
 use althing_engine_api::EngineUrl;
 use althing_engine_api::engine::{Durability, Engine, Guarantees, Reach, Wakes};
+use althing_engine_api::support::member_names::MemberNameCache;
 use althing_engine_api::{Error, ErrorKind};
 
-use super::member_names::MemberNameCache;
 use ensemble::{Ensemble, with_timeout};
 use first_contact::{Survey, first_session};
 use leases::Leases;

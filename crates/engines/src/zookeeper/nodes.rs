@@ -7,9 +7,8 @@
 //! ```
 
 use althing_engine_api::engine::{Claim, ClaimId, Kind, Lease, Resource};
+use althing_engine_api::support::stored_claim::stored_claim;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
-
-use crate::stored_claim::stored_claim;
 
 /// Characters that are invalid or special in a node name. Non-ASCII characters are always encoded,
 /// because servers reject some of them.

@@ -116,7 +116,7 @@ impl Serving<'_> {
             () = self.worker.slots().draining() => return Ok(()),
         };
 
-        let post = BatchSender::new(&Client::with_engine(althing_engines::private_memory()));
+        let post = BatchSender::new(&Client::with_engine(althing_engines_memory::private_memory()));
         let work = async {
             tokio::select! {
                 result = self.take_turns(&post.client) => result,

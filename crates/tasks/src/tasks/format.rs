@@ -229,7 +229,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_task_replaces_only_its_own_calls() -> Result<(), Error> {
-        let client = althing_client::Client::with_engine(althing_engines::private_memory());
+        let client = althing_client::Client::with_engine(althing_engines_memory::private_memory());
         let tasks = crate::tasks::Tasks::new(&client, "work");
         tasks.send(&Mail { order: 7, to: None }).replacing("7").await?;
         for expected in [0, 1] {

@@ -10,9 +10,8 @@ use std::time::Duration;
 use althing_client::logging;
 use althing_engine_api::backoff::Backoff;
 use althing_engine_api::{Error, ErrorKind};
-use althing_engines::outbox::store_header;
 use althing_macros::compile_once;
-use althing_transaction::outbox::{self, Executor, Outbox};
+use althing_transaction::outbox::{self, Executor, Outbox, store_header};
 use althing_work::queue::Message;
 
 use super::{Sending, Tasks};

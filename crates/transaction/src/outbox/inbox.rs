@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use althing_engine_api::{Error, ErrorKind};
-use althing_engines::outbox::{FORGOTTEN_MAX, age_in_seconds};
+use althing_engines_sql::outbox::{FORGOTTEN_MAX, age_in_seconds};
 use althing_work::queue::telemetry::Series;
 use althing_work::queue::{GroupName, Message};
 

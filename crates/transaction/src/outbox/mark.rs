@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use althing_engine_api::{Error, clock};
-use althing_engines::outbox::{Pending, Table};
+use althing_engines_sql::outbox::{Pending, Table};
 
 /// A read is slow if it takes this much longer than the probe for a new row.
 const SLOW: Duration = Duration::from_millis(3);

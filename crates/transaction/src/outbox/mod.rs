@@ -13,8 +13,10 @@ use std::time::Duration;
 
 use althing_client::{AsClient, Client};
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
-pub use althing_engines::outbox::{Backlog, Dialect};
-use althing_engines::outbox::{Table, encode_headers};
+#[doc(hidden)]
+pub use althing_engines_sql::outbox::store_header;
+pub use althing_engines_sql::outbox::{Backlog, Dialect};
+use althing_engines_sql::outbox::{Table, encode_headers};
 use althing_macros::compile_once;
 use althing_work::queue::engine::BATCH_BYTES_MAX;
 use althing_work::queue::{GroupName, Message, Queue, telemetry};
@@ -286,5 +288,5 @@ impl<'a> NewRow<'a> {
 
 /// Uses the database of an outbox as an engine.
 async fn connect(url: EngineUrl) -> Result<Client, Error> {
-    Client::connect(url, althing_engines::open).await
+    Client::connect(url, althing_engines_sql::open).await
 }

@@ -19,7 +19,7 @@ use althing_engine_api::backoff::Backoff;
 use althing_engine_api::engine::Wakes;
 use althing_engine_api::queue::BATCH_MESSAGES_MAX;
 use althing_engine_api::{Error, ErrorKind, clock};
-use althing_engines::outbox::{Notifications, Pending, Selection, Share, Table};
+use althing_engines_sql::outbox::{Notifications, Pending, Selection, Share, Table};
 use althing_macros::compile_once;
 use althing_work::queue::telemetry::Series;
 use althing_work::queue::{Message, Queue, QueueGuarantees, check_message};

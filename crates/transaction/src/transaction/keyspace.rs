@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use althing_engine_api::{Error, ErrorKind};
-use althing_engines::etcd::optimistic::{self, ReadWriteSet};
+use althing_engines_etcd::etcd::optimistic::{self, ReadWriteSet};
 use althing_macros::{compile_once, prove_send_once};
 use async_trait::async_trait;
 

@@ -22,7 +22,7 @@ impl Postgres {
     /// The URL is invalid, or [`Database::open`] fails.
     #[compile_once]
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
-        let dial = althing_engines::postgres::connector(&mut url.parse()?)?;
+        let dial = althing_engines_sql::postgres::connector(&mut url.parse()?)?;
         Self::open(name, IDLE_MAX, dial).await
     }
 }
@@ -40,7 +40,7 @@ impl MySql {
     /// The URL is invalid, or [`Database::open`] fails.
     #[compile_once]
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
-        let dial = althing_engines::mysql::connector(&mut url.parse()?)?;
+        let dial = althing_engines_sql::mysql::connector(&mut url.parse()?)?;
         Self::open(name, IDLE_MAX, dial).await
     }
 }

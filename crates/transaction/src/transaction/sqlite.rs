@@ -2,7 +2,7 @@
 
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
-use althing_engines::sqlite::path_of;
+use althing_engines_sql::sqlite::path_of;
 use althing_macros::compile_once;
 use async_trait::async_trait;
 use rusqlite::fallible_iterator::FallibleIterator as _;

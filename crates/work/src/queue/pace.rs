@@ -141,7 +141,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_clock_far_ahead_costs_one_interval_and_a_new_rate_applies_during_a_wait() {
-        let client = Client::with_engine(althing_engines::private_memory());
+        let client = Client::with_engine(althing_engines_memory::private_memory());
         let ahead = format!("{} 1", (unix_time() + 1000 * HOUR).as_micros());
         client.kv().put("althing/rates/mail/default", ahead).await.expect("it is stored");
         let queue = crate::queue::Queue::new(&client, "mail");

@@ -93,7 +93,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_slow_claim_that_is_still_held_gets_a_new_term() -> Result<(), Error> {
-        let client = Client::with_engine(althing_engines::private_memory());
+        let client = Client::with_engine(althing_engines_memory::private_memory());
         let queue = crate::queue::Queue::new(&client, "slow");
         queue.send_all(["a", "b"]).await?;
         let (queues, name) = queue.open().await?;

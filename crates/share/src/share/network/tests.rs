@@ -7,7 +7,7 @@ use super::*;
 
 #[tokio::test]
 async fn each_side_proves_what_the_engine_says_of_it() {
-    let client = Client::with_engine(althing_engines::private_memory());
+    let client = Client::with_engine(althing_engines_memory::private_memory());
     let share = &Share::new(&client, "proofs");
     let (network, listener) = &Network::bind(share).await.expect("a free port");
     let (incoming, mut links) = mpsc::channel(1);

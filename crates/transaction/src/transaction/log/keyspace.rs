@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
-use althing_engines::etcd::fenced_range::{FencedRange, WRITES_MAX};
+use althing_engines_etcd::etcd::fenced_range::{FencedRange, WRITES_MAX};
 use althing_macros::prove_send_once;
 use async_trait::async_trait;
 

@@ -105,11 +105,13 @@ pub(super) async fn open(
         "etcd" | "etcds" => Ok(Box::new(keyspace::KeyspaceLog::open(url).await?)),
         #[cfg(feature = "postgres")]
         "postgres" | "postgresql" => Ok(Box::new(
-            sql::SqlLog::open(url, althing_engines::postgres::connector, active, databases).await?,
+            sql::SqlLog::open(url, althing_engines_sql::postgres::connector, active, databases)
+                .await?,
         )),
         #[cfg(feature = "mysql")]
         "mysql" => Ok(Box::new(
-            sql::SqlLog::open(url, althing_engines::mysql::connector, active, databases).await?,
+            sql::SqlLog::open(url, althing_engines_sql::mysql::connector, active, databases)
+                .await?,
         )),
         other => {
             let message = format!("unsupported decision log scheme `{other}:`");

@@ -1,0 +1,193 @@
+//! A consumer of one group in an SQL database.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use althing_engine_api::Error;
+use althing_engine_api::engine::Wakes;
+use althing_engine_api::queue::{
+    AttemptRecord, ClaimOptions, Claimed, ConsumerSettings, GroupName, Outcome, Receipt,
+    Subscription,
+};
+use althing_engine_api::support::consuming::{claim_or_wait, log_burial};
+use althing_engine_api::support::idle::{Idle, SAFETY_POLL};
+use althing_engine_api::sync::Mutex;
+use althing_macros::prove_send_once;
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+
+use super::Row;
+use super::message_requests::GroupRequest;
+use super::messages::{MessageRoutines, Wakeups, first_count, take_message};
+use super::rivalry::Rivalry;
+
+/// The interval at which a consumer deletes done messages whose retention has ended.
+const FORGET_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct Consumer {
+    routines: Arc<dyn MessageRoutines>,
+    wakeups: Arc<dyn Wakeups>,
+    changes: super::Subscription,
+    group: GroupName,
+    settings: ConsumerSettings,
+    idle: Idle,
+    rivalry: Mutex<Rivalry>,
+    /// When a cleanup last left nothing behind, or a claim found nothing to clean up.
+    forgotten: Mutex<Option<Instant>>,
+    /// Whether other consumers may be waiting for this consumer's messages to finish, because of a
+    /// key or `running_max`.
+    holds_others_up: AtomicBool,
+}
+
+impl Consumer {
+    pub(super) fn new(
+        routines: &Arc<dyn MessageRoutines>,
+        wakeups: &Arc<dyn Wakeups>,
+        group: &GroupName,
+        settings: &ConsumerSettings,
+    ) -> Self {
+        Self {
+            routines: routines.clone(),
+            wakeups: wakeups.clone(),
+            changes: wakeups.subscribe(group.queue()),
+            group: group.clone(),
+            settings: settings.clone(),
+            idle: Idle::default(),
+            rivalry: Mutex::default(),
+            forgotten: Mutex::default(),
+            holds_others_up: false.into(),
+        }
+    }
+
+    async fn forget_if_due(&self) -> Result<(), Error> {
+        if self.forgotten.lock().is_none_or(|time| time.elapsed() > FORGET_INTERVAL) {
+            let rows = self.routines.call_on(&self.group, GroupRequest::Forget).await?;
+            *self.forgotten.lock() = (first_count(&rows)? == 0).then(Instant::now);
+        }
+        Ok(())
+    }
+
+    /// Reads one row of a claim.
+    fn read_claimed(&self, mut row: Row) -> Result<Option<Claimed>, Error> {
+        if row.number(0)? == 0 {
+            if row.number(1)? == 0 {
+                *self.forgotten.lock() = Some(Instant::now());
+            }
+            self.idle.set_due_in(row.duration(2).ok());
+            if let Some(finished) = row.text(3).ok().and_then(|it| it.parse().ok()) {
+                self.rivalry.lock().note_empty_look(finished);
+            }
+            return Ok(None);
+        }
+        self.idle.reset();
+        *self.rivalry.lock() = Rivalry::default();
+        let attempt = row.count(2)?.try_into().unwrap_or(u32::MAX);
+        if row.number(1)? == 0 {
+            log_burial(&self.group, row.optional_text(3)?.as_deref(), attempt);
+            return Ok(None);
+        }
+        Ok(Some(Claimed {
+            receipt: read_receipt(&row)?,
+            attempt,
+            message: take_message(&mut row, 3)?,
+        }))
+    }
+
+    /// Makes a call that returns the receipts that are still held.
+    async fn find_held(
+        &self,
+        request: GroupRequest,
+        receipts: &[Receipt],
+    ) -> Result<Vec<bool>, Error> {
+        let rows = self.routines.call_on(&self.group, request).await?;
+        let held = rows.iter().map(read_receipt).collect::<Result<BTreeSet<_>, _>>()?;
+        Ok(receipts.iter().map(|receipt| held.contains(receipt)).collect())
+    }
+}
+
+fn read_receipt(row: &Row) -> Result<Receipt, Error> {
+    Ok(Receipt { handle: row.count(0)?, token: row.token(1)? })
+}
+
+#[async_trait]
+#[prove_send_once]
+impl Subscription for Consumer {
+    async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
+        claim_or_wait(self, &self.settings, limit, wait).await
+    }
+
+    async fn claim_with(
+        &self,
+        limit: usize,
+        _: Duration,
+        ClaimOptions { attempts_max, running_max, .. }: ClaimOptions,
+    ) -> Result<Vec<Claimed>, Error> {
+        self.forget_if_due().await?;
+        let lease = self.settings.lease;
+        let request = GroupRequest::Claim { limit, lease, attempts_max, running_max };
+        let rows = self.routines.call_on(&self.group, request).await?;
+        let claimed = rows.into_iter().filter_map(|row| self.read_claimed(row).transpose());
+        let claimed = claimed.collect::<Result<Vec<_>, _>>()?;
+        if running_max.is_some() || claimed.iter().any(|it| it.message.key.is_some()) {
+            self.holds_others_up.store(true, Ordering::Relaxed);
+        }
+        Ok(claimed)
+    }
+
+    fn idle(&self, options: ClaimOptions) -> Option<BoxFuture<'_, ()>> {
+        let poll = options.poll.unwrap_or_else(|| match self.wakeups.wakes() {
+            Wakes::Told => SAFETY_POLL,
+            Wakes::Asks(interval) => interval,
+        });
+        Some(Box::pin(async move {
+            // Skips the wait if the cleanup is unfinished, because the next claim continues it.
+            if self.forgotten.lock().is_none() {
+                return;
+            }
+            let is_notified = self.changes.is_notified();
+            let rest = self.rivalry.lock().rest().min(poll);
+            if is_notified && !rest.is_zero() {
+                self.idle.rest(rest.mul_f64(rand::random_range(0.9..1.0))).await;
+            }
+            self.idle.wait(is_notified, poll, self.changes.woken()).await;
+        }))
+    }
+
+    async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
+        let request =
+            GroupRequest::Renew { lease: self.settings.lease, receipts: receipts.to_vec() };
+        self.find_held(request, receipts).await
+    }
+
+    async fn record_attempts(&self, records: &[(Receipt, AttemptRecord)]) -> Result<(), Error> {
+        let records = records.iter().map(|(receipt, record)| (*receipt, record.encode())).collect();
+        self.routines.call_on(&self.group, GroupRequest::RecordAttempts(records)).await.map(drop)
+    }
+
+    async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
+        self.settle_with(outcomes, true).await
+    }
+
+    async fn settle_with(
+        &self,
+        outcomes: &[(Receipt, Outcome)],
+        is_counted: bool,
+    ) -> Result<Vec<bool>, Error> {
+        let receipts: Vec<Receipt> = outcomes.iter().map(|(receipt, _)| *receipt).collect();
+        let returns = |it: &(_, Outcome)| matches!(it.1, Outcome::Retry { .. } | Outcome::Release);
+        let frees = self.holds_others_up.load(Ordering::Relaxed) || outcomes.iter().any(returns);
+        let retention = self.settings.retention;
+        let outcomes = outcomes.to_vec();
+        let held = self
+            .find_held(GroupRequest::Settle { retention, outcomes, is_counted }, &receipts)
+            .await?;
+        *self.rivalry.lock() = Rivalry::default();
+        if frees {
+            self.wakeups.announce(self.group.queue()).await;
+        }
+        Ok(held)
+    }
+}
