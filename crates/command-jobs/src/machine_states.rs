@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use althing::ErrorKind;
+use althing_engine_api::ErrorKind;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use althing::share::disk::lock_scope;
+use althing_share::share::disk::lock_scope;
 
 /// The name of the file that the owner keeps locked.
 const LOCK: &str = "lock";

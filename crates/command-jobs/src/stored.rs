@@ -6,8 +6,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use althing::jobs::{Attachment, Finished, Job, Status};
 use althing_text::{bytes_from_json, json_bytes, printable};
+use althing_work::jobs::{Attachment, Finished, Job, Status};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};

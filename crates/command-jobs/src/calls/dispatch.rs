@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing::Error;
-use althing::jobs::{Failed, Task};
+use althing_engine_api::Error;
+use althing_work::jobs::{Failed, Task};
 use futures_util::FutureExt as _;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -36,7 +36,7 @@ pub(crate) async fn dispatch(
     id: u32,
     site: Site,
 ) -> Result<(), Error> {
-    let job: CallJob = member.althing.jobs(&calls.settings.name);
+    let job = CallJob::new(&member.client, &calls.settings.name);
     let dispatcher =
         Arc::new(Dispatcher { calls: calls.clone(), member: member.clone(), id, site });
 

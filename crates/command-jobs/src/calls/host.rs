@@ -4,11 +4,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fs, io};
 
-use althing::share::Side;
-use althing::work::Slots;
-use althing::{Althing, Error};
+use althing_client::Client;
+use althing_engine_api::Error;
 use althing_macros::compile_once;
+use althing_share::share::Side;
 use althing_spawn::JoinSetExt as _;
+use althing_work::jobs::Job;
+use althing_work::work::Slots;
 use tokio::io::AsyncReadExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -56,13 +58,13 @@ impl Host {
     #[compile_once]
     pub async fn visit(
         &self,
-        althing: &Althing,
+        client: &Client,
         name: &str,
         address: &Address,
         warn: Warn,
     ) -> Result<(), Error> {
-        let job = althing.jobs::<(), ()>(name);
-        let mut meeting = address.share(althing, &meeting_name(name)).meet(Side::Guest);
+        let job = Job::<(), ()>::new(client, name);
+        let mut meeting = address.share(client, &meeting_name(name)).meet(Side::Guest);
 
         let visits = async {
             let mut pause = Duration::ZERO;

@@ -17,9 +17,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing::jobs::{Job, Status};
-use althing::work::Worker;
-use althing::{Althing, Error};
+use althing_client::Client;
+use althing_engine_api::Error;
+use althing_work::jobs::{Job, Status};
+use althing_work::work::Worker;
 use futures_util::TryStreamExt as _;
 use serde::Deserialize;
 use tokio::sync::mpsc;
@@ -113,12 +114,12 @@ impl Calls {
     /// Runs calls in `slots` processes here and on the other machines, until the job has stopped.
     pub async fn work(
         self: &Arc<Self>,
-        althing: &Althing,
+        client: &Client,
         slots: u32,
         sources: &Sources,
     ) -> Result<(), Error> {
         let _ending = self.stop.drop_guard_ref();
-        let job: CallJob = althing.jobs(&self.settings.name);
+        let job = CallJob::new(client, &self.settings.name);
         let Some(status) =
             self.stop.run_until_cancelled(wait_until_created(&job)).await.transpose()?
         else {
@@ -126,11 +127,11 @@ impl Calls {
         };
 
         let Settings { lease, warn, .. } = self.settings;
-        let pool = Pool::of(althing, self.clone(), &status, &self.machine_states, lease, warn);
+        let pool = Pool::of(client, self.clone(), &status, &self.machine_states, lease, warn);
 
         let here = async {
             if slots > 0 {
-                self.work_here(althing, &status, slots).await?;
+                self.work_here(client, &status, slots).await?;
             }
             self.stop.run_until_cancelled(self.watch_machines()).await.map_or(Ok(()), Err)
         };
@@ -145,14 +146,14 @@ impl Calls {
 
     async fn work_here(
         self: &Arc<Self>,
-        althing: &Althing,
+        client: &Client,
         status: &Status,
         slots: u32,
     ) -> Result<(), Error> {
         let Settings { interpreter, warn, .. } = &self.settings;
         let processes = Arc::new(Processes::new(interpreter, self.folder(), slots));
         let worker = Worker::new(slots).grace(Duration::ZERO);
-        let member = MachineWorker::new(althing, &host_name(), worker, &Arc::default(), *warn);
+        let member = MachineWorker::new(client, &host_name(), worker, &Arc::default(), *warn);
 
         let _working = self.machine_states.occupy(&member.name);
         let site = Site::Here(processes.clone());
@@ -207,7 +208,8 @@ impl Calls {
 }
 
 async fn wait_until_created(job: &CallJob) -> Result<Status, Error> {
-    let mut backoff = althing::backoff::Backoff::new(Duration::from_millis(2), POLL_INTERVAL);
+    let mut backoff =
+        althing_engine_api::backoff::Backoff::new(Duration::from_millis(2), POLL_INTERVAL);
     loop {
         match job.status().await? {
             Some(status) => return Ok(status),

@@ -5,8 +5,8 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use althing::work::Slots;
 use althing_process::{GRACE, Mark, Root, Tree};
+use althing_work::work::Slots;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rustix::process::Pid;

@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::Range;
 
-use althing::Error;
-use althing::jobs::{Phase, Status};
+use althing_engine_api::Error;
 use althing_macros::compile_once;
+use althing_work::jobs::{Phase, Status};
 use futures_util::TryStreamExt as _;
 
 pub use self::arrangement::Demand;

@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use althing::jobs::Results;
-use althing::{Error, ErrorKind};
+use althing_engine_api::{Error, ErrorKind};
+use althing_work::jobs::Results;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use althing::work::Slots;
+use althing_work::work::Slots;
 use futures_util::future::OptionFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 

@@ -6,7 +6,7 @@ use std::io::{self, Read as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing::share::stream::Receiver;
+use althing_share::share::stream::Receiver;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;

@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use althing::work::Worker;
 use althing_macros::compile_once;
 use althing_process::Runner;
+use althing_work::work::Worker;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::executor::{Executor, Placement};

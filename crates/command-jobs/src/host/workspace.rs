@@ -7,8 +7,8 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use althing::share::stream::Receiver;
 use althing_process::blocking;
+use althing_share::share::stream::Receiver;
 use parking_lot::Mutex;
 
 use super::common::Common;

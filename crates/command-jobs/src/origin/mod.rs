@@ -16,7 +16,7 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use althing::{Error, ErrorKind};
+use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
 use althing_process::blocking;
 use futures_util::TryStreamExt as _;

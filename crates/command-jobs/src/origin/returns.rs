@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use althing::{Error, ErrorKind};
+use althing_engine_api::{Error, ErrorKind};
 use althing_process::blocking;
 use parking_lot::Mutex;
 use walkdir::WalkDir;

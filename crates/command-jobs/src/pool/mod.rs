@@ -17,13 +17,14 @@ use std::future::pending;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use althing::jobs::Status;
-use althing::share::Side;
-use althing::work::Worker;
-use althing::{Althing, Error};
+use althing_client::Client;
+use althing_engine_api::Error;
 use althing_macros::compile_once;
 use althing_process::Runner;
+use althing_share::share::Side;
 use althing_text::format_duration;
+use althing_work::jobs::Status;
+use althing_work::work::Worker;
 use futures_util::future::{LocalBoxFuture, OptionFuture, try_join_all};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, TryStreamExt as _};
@@ -62,7 +63,7 @@ pub struct Sources {
 }
 
 pub struct Pool<'a> {
-    althing: &'a Althing,
+    client: &'a Client,
     work: Box<dyn Work + 'a>,
     status: &'a Status,
     machine_states: &'a MachineStates,
@@ -116,20 +117,20 @@ impl Sources {
 
 impl<'a> Pool<'a> {
     pub fn new(
-        althing: &'a Althing,
+        client: &'a Client,
         (assignment, submitter): (&'a Assignment, &'a Submitter),
         slots: SlotCount,
         warn: Warn,
     ) -> Self {
         let work = Commands { assignment, submitter };
         let pool =
-            Self::of(althing, work, &assignment.status, &submitter.seats, submitter.lease, warn);
+            Self::of(client, work, &assignment.status, &submitter.seats, submitter.lease, warn);
         Self { slots, ..pool }
     }
 
     /// Returns a pool whose machines run a task on each core.
     pub(crate) fn of(
-        althing: &'a Althing,
+        client: &'a Client,
         work: impl Work + 'a,
         status: &'a Status,
         machine_states: &'a MachineStates,
@@ -137,7 +138,7 @@ impl<'a> Pool<'a> {
         warn: Warn,
     ) -> Self {
         Self {
-            althing,
+            client,
             work: Box::new(work),
             status,
             machine_states,
@@ -327,7 +328,7 @@ impl<'a> Pool<'a> {
     }
 
     async fn accept_workers(&self, address: &Address) -> Result<(), Error> {
-        let mut meeting = address.share(self.althing, &self.work.meeting_name()).meet(Side::Host);
+        let mut meeting = address.share(self.client, &self.work.meeting_name()).meet(Side::Host);
         let mut guests = FuturesUnordered::new();
         loop {
             tokio::select! {
@@ -376,7 +377,7 @@ impl<'a> Pool<'a> {
         let worker = Worker::new(slots).grace(Duration::ZERO).cleanup(Runner::CLEANUP);
         let worker = if login.is_some() { worker } else { worker.unlisted() };
         let contact = briefed.contact();
-        let member = MachineWorker::new(self.althing, &name, worker, &contact.tasks, self.warn);
+        let member = MachineWorker::new(self.client, &name, worker, &contact.tasks, self.warn);
         let _working = self.machine_states.occupy(&name);
         self.stop.run_until_cancelled(self.machine_states.first_answers(self.patience)).await;
 

@@ -4,7 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use althing::Error;
+use althing_engine_api::Error;
+use althing_work::jobs::Job;
 use futures_util::TryStreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::unfold;
@@ -156,7 +157,7 @@ impl Scaler<'_> {
         queued: &mut Vec<Allocation>,
         granting: mpsc::Sender<Allocation>,
     ) -> Result<String, Error> {
-        let job = self.pool.althing.jobs::<(), ()>(&self.pool.status.name);
+        let job = Job::<(), ()>::new(self.pool.client, &self.pool.status.name);
         let mut pause = POLL_INTERVAL.0;
         let mut next_submission = Instant::now();
         let mut last_backlog = Instant::now();

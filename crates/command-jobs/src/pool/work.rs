@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use althing::Error;
+use althing_engine_api::Error;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use tokio_util::sync::CancellationToken;
 

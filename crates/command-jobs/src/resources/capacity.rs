@@ -3,8 +3,8 @@
 use std::env;
 use std::time::Duration;
 
-use althing::work::Slots;
 use althing_text::format_size;
+use althing_work::work::Slots;
 use tokio::process::Command;
 
 use super::{GPU_VARIABLE, Resources};

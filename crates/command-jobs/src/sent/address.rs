@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use althing::Althing;
-use althing::share::Share;
+use althing_client::Client;
+use althing_share::share::Share;
 
 /// The default is a free port on all addresses, or on loopback with a local engine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,8 +29,8 @@ impl Address {
         Self { listen, advertise: self.advertise.as_ref().map(host) }
     }
 
-    pub fn share(&self, althing: &Althing, name: &str) -> Share {
-        let share = self.listen.into_iter().fold(althing.share(name), Share::listen);
+    pub fn share(&self, client: &Client, name: &str) -> Share {
+        let share = self.listen.into_iter().fold(Share::new(client, name), Share::listen);
         self.advertise.iter().fold(share, Share::advertise)
     }
 }

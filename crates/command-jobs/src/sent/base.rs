@@ -8,10 +8,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use althing::Error;
-use althing::share::Selection;
-use althing::share::stream::{Receiver, Sender};
+use althing_engine_api::Error;
 use althing_process::blocking;
+use althing_share::share::Selection;
+use althing_share::share::stream::{Receiver, Sender};
 use tokio::io::{AsyncRead, AsyncWrite};
 use walkdir::{DirEntry, WalkDir};
 

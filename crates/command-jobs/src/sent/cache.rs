@@ -16,8 +16,8 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use althing::share::disk::{Heartbeat, discard, lock_scope};
-use althing::{Error, ErrorKind};
+use althing_engine_api::{Error, ErrorKind};
+use althing_share::share::disk::{Heartbeat, discard, lock_scope};
 use althing_text::format_size;
 
 use crate::stored::Sent;

@@ -18,10 +18,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing::share::stream::Receiver;
-use althing::share::{Complete, Peer};
-use althing::{Althing, Error, ErrorKind};
+use althing_client::Client;
+use althing_engine_api::{Error, ErrorKind};
 use althing_process::blocking;
+use althing_share::share::stream::Receiver;
+use althing_share::share::{Complete, Peer, Share};
 use futures_util::future::try_join_all;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -52,14 +53,14 @@ pub(super) struct LocalCopy {
 impl LocalCopy {
     /// Fails with [`ErrorKind::Unsupported`], because other machines may still run the job.
     pub(super) async fn get(
-        (althing, job): (&Althing, &str),
+        (client, job): (&Client, &str),
         settings: &FileSettings,
         sent: &[Sent],
         on_wait: impl FnOnce(),
     ) -> Result<Self, Error> {
         let get = async {
             let place = wait_for_place(settings, sent, on_wait).await?;
-            let get = |sent| get_one(althing, &settings.address, job, sent, &place);
+            let get = |sent| get_one(client, &settings.address, job, sent, &place);
             let (peers, paths) = try_join_all(sent.iter().map(get)).await?.into_iter().unzip();
             Self::seal(place, sent, paths, peers).await
         };
@@ -147,7 +148,7 @@ pub(crate) fn with_cause(error: &Error) -> String {
 
 /// Returns the peer that serves the copy, and its path.
 async fn get_one(
-    althing: &Althing,
+    client: &Client,
     address: &Address,
     job: &str,
     sent: &Sent,
@@ -158,12 +159,12 @@ async fn get_one(
     if path.exists() {
         // As a source, a kept copy needs no other peer.
         let serve =
-            |at: &Address| at.share(althing, &prefix(job)).versioned().without_modes().serve(&path);
+            |at: &Address| at.share(client, &prefix(job)).versioned().without_modes().serve(&path);
         match complete(address, serve).await {
             Ok((peer, found)) if found.digest == sent.digest => return Ok((peer, path)),
             Ok((peer, found)) => {
                 drop(peer);
-                althing.share(&share_name(job, &found.digest)).delete().await?;
+                Share::new(client, &share_name(job, &found.digest)).delete().await?;
             }
             Err(_) => {}
         }
@@ -171,7 +172,7 @@ async fn get_one(
 
     let name = share_name(job, &sent.digest);
     let fetch = |at: &Address| {
-        at.share(althing, &name)
+        at.share(client, &name)
             .local_name(local_name)
             .replace(true)
             .allow_empty(true)
@@ -207,11 +208,11 @@ async fn complete(
 
 /// Removes the names of a job's files from the engine.
 pub async fn forget(
-    althing: &Althing,
+    client: &Client,
     job: &str,
     sent: impl IntoIterator<Item = &Sent>,
 ) -> Result<(), Error> {
-    let delete = |sent: &Sent| althing.share(&share_name(job, &sent.digest)).delete();
+    let delete = |sent: &Sent| Share::new(client, &share_name(job, &sent.digest)).delete();
     try_join_all(sent.into_iter().map(delete)).await.map(drop)
 }
 

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use althing::share::Selection;
+use althing_share::share::Selection;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 
 use crate::inputs::Inputs;

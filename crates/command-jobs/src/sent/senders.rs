@@ -2,8 +2,8 @@
 
 use std::io;
 
-use althing::share::Peer;
-use althing::share::stream::{self, Sender};
+use althing_share::share::Peer;
+use althing_share::share::stream::{self, Sender};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::base::Base;

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing::jobs::roster;
-use althing::kv::Write;
+use althing_engine_api::engine::Write;
+use althing_work::jobs::roster;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -78,7 +78,7 @@ impl Colleagues {
     pub(super) async fn mark(&self, is_failing: bool) {
         let key = format!("{}machines/{}", self.prefix, self.member.name);
         let write = if is_failing { Write::put(key, "").ttl(MARK_TTL) } else { Write::delete(key) };
-        let _ = self.member.althing.kv().write(write).await;
+        let _ = self.member.client.kv().write(write).await;
     }
 
     async fn fetch(&self) -> Snapshot {
@@ -88,7 +88,7 @@ impl Colleagues {
         let is_alone = names.is_empty();
         if !is_alone {
             let prefix = format!("{}machines/", self.prefix);
-            for mark in self.member.althing.kv().list(&prefix).await.unwrap_or_default() {
+            for mark in self.member.client.kv().list(&prefix).await.unwrap_or_default() {
                 names.remove(&mark.key[prefix.len()..]);
             }
         }
@@ -104,7 +104,7 @@ impl Colleagues {
             None => self.joined.elapsed() < JOINING_TIME,
         };
 
-        let listed = roster::list(&self.member.althing).await.unwrap_or_default();
+        let listed = roster::list(&self.member.client).await.unwrap_or_default();
         let listed = listed.into_iter().map(|(_, worker)| worker).filter(works);
         listed
             .map(|worker| worker.machine)

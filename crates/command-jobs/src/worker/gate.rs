@@ -32,7 +32,7 @@ impl Gate {
     }
 }
 
-impl althing::jobs::Gate for Gate {
+impl althing_work::jobs::Gate for Gate {
     fn pass(&self) -> BoxFuture<'_, OwnedSemaphorePermit> {
         Box::pin(async {
             let permit = self.room.clone().acquire_owned().await.expect("it is never closed");

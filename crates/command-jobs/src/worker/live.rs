@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::time::{Duration, Instant};
 
-use althing::jobs::Task;
+use althing_work::jobs::Task;
 use parking_lot::Mutex;
 
 use crate::spool::Spool;

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use althing::jobs::Status;
-use althing::jobs::roster::{self, JobEntry};
-use althing::work::Worker;
-use althing::{Althing, Error, ErrorKind};
+use althing_client::Client;
+use althing_engine_api::{Error, ErrorKind};
+use althing_work::jobs::Status;
+use althing_work::jobs::roster::{self, JobEntry};
+use althing_work::work::Worker;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -22,7 +23,7 @@ const LISTED_TASKS_MAX: usize = 16;
 
 #[derive(Debug)]
 pub(crate) struct MachineWorker {
-    pub(crate) althing: Althing,
+    pub(crate) client: Client,
     pub(crate) name: String,
     pub(crate) worker: Worker,
     pub(crate) tasks: Arc<Tasks>,
@@ -33,14 +34,14 @@ pub(crate) struct MachineWorker {
 
 impl MachineWorker {
     pub(crate) fn new(
-        althing: &Althing,
+        client: &Client,
         name: &str,
         worker: Worker,
         tasks: &Arc<Tasks>,
         warn: Warn,
     ) -> Arc<Self> {
         Arc::new(Self {
-            althing: althing.clone(),
+            client: client.clone(),
             name: name.to_owned(),
             worker: worker.machine(name),
             tasks: tasks.clone(),
@@ -110,7 +111,7 @@ impl MachineWorker {
 
     pub(crate) async fn publish(self: &Arc<Self>) -> Infallible {
         let member = self.clone();
-        roster::publish(&self.althing, &self.worker, move || member.listed_jobs()).await
+        roster::publish(&self.client, &self.worker, move || member.listed_jobs()).await
     }
 
     pub(crate) fn reason_for_leaving(&self, job: &str) -> Option<String> {

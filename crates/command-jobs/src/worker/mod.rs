@@ -16,10 +16,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing::jobs::{Crashes, Status};
-use althing::share::Side;
-use althing::{Althing, Error, ErrorKind};
+use althing_client::Client;
+use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
+use althing_share::share::Side;
+use althing_work::jobs::{Crashes, Status};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::contact::{Contact, beside};
@@ -96,10 +97,10 @@ impl Assignment {
 }
 
 impl Machine {
-    pub fn new(althing: &Althing, host: Arc<Host>, warn: Warn) -> Arc<Self> {
+    pub fn new(client: &Client, host: Arc<Host>, warn: Warn) -> Arc<Self> {
         let settings = &host.settings;
         let member =
-            MachineWorker::new(althing, &settings.name, settings.worker.clone(), &host.tasks, warn);
+            MachineWorker::new(client, &settings.name, settings.worker.clone(), &host.tasks, warn);
         Arc::new(Self { host, member })
     }
 
@@ -242,7 +243,7 @@ impl Machine {
         let Assignment { job, status, .. } = assignment;
         let address = &self.host.settings.files.address;
         let mut meeting =
-            address.share(&self.member.althing, &assignment.meeting_name()).meet(Side::Guest);
+            address.share(&self.member.client, &assignment.meeting_name()).meet(Side::Guest);
 
         loop {
             let connection = tokio::select! {
@@ -270,7 +271,7 @@ impl Machine {
             let on_wait =
                 || self.member.warn(name, format!("`{name}` waits for room in the cache"));
             LocalCopy::get(
-                (&self.member.althing, name),
+                (&self.member.client, name),
                 &self.host.settings.files,
                 &description.sent,
                 on_wait,
@@ -289,7 +290,7 @@ impl Machine {
 
     /// Returns whether the job waits for an earlier one that can still succeed.
     async fn is_held_back(&self, status: &Status) -> bool {
-        let job: CommandJob = self.member.althing.jobs(&status.name);
+        let job = CommandJob::new(&self.member.client, &status.name);
         matches!(job.may_start(status).await, Ok(false))
     }
 

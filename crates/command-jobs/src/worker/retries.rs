@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing::kv::Write;
+use althing_engine_api::engine::Write;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -74,7 +74,7 @@ impl Retries {
 
     pub(super) async fn read(&self, index: u64) -> History {
         if self.has_histories
-            && let Ok(Some(entry)) = self.colleagues.member.althing.kv().get(&self.key(index)).await
+            && let Ok(Some(entry)) = self.colleagues.member.client.kv().get(&self.key(index)).await
             && let Ok(stored) = serde_json::from_slice(&entry.value)
         {
             return History { index, is_stored: true, ..stored };
@@ -122,7 +122,7 @@ impl Retries {
             Write::put(self.key(history.index), json!(history).to_string()).ttl(HISTORY_TTL);
         self.colleagues
             .member
-            .althing
+            .client
             .kv()
             .write(write)
             .await
@@ -133,7 +133,7 @@ impl Retries {
     pub(super) async fn forget(&self, history: &History) {
         if history.is_stored {
             // The key expires.
-            let _ = self.colleagues.member.althing.kv().delete(&self.key(history.index)).await;
+            let _ = self.colleagues.member.client.kv().delete(&self.key(history.index)).await;
         }
     }
 

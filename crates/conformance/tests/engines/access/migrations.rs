@@ -121,8 +121,8 @@ async fn upgrades(deployment: &Deployment, dialect: Dialect, [tables, rows, clai
 async fn version_1_keeps_its_messages_on_sqlite() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("old.db");
-    let tables =
-        include_str!("../../../../engines-sql/src/sqlite/messages.sql").replace("{prefix}", "althing");
+    let tables = include_str!("../../../../engines-sql/src/sqlite/messages.sql")
+        .replace("{prefix}", "althing");
     let rows = OLD_ROWS.replace("{size}", "").replace("{four}", "").replace("'2026-01-01'", "1");
     let rows = rows.replace("'dead', 'bad'", "x'64', 'bad'").replace("'ready'", "x'72'");
     let file = rusqlite::Connection::open(&path).expect("a new file");
