@@ -9,13 +9,13 @@ use althing_engine_api::{EngineUrl, Error};
 use tokio::sync::OnceCell;
 
 use crate::kv::Kv;
-use crate::locks::{Barrier, Context, Election, Group, Lock, RwLock, Semaphore};
+use crate::locks::{Barrier, Election, Group, Lock, LockContext, RwLock, Semaphore};
 use crate::weaknesses::check_weaknesses;
 
 /// The connection within an `Althing`, which dereferences to it.
 #[derive(Clone, Debug)]
 pub struct Client {
-    pub(crate) locks: Arc<Context>,
+    pub(crate) locks: Arc<LockContext>,
     connection: Arc<Connection>,
 }
 
@@ -53,7 +53,7 @@ impl Client {
 
     fn new(engine: Arc<dyn Engine>, url: Option<EngineUrl>, accepted: Option<String>) -> Self {
         let connection = Connection { url, accepted, queues: OnceCell::new() };
-        Self { locks: Arc::new(Context::new(engine)), connection: Arc::new(connection) }
+        Self { locks: Arc::new(LockContext::new(engine)), connection: Arc::new(connection) }
     }
 
     pub fn url(&self) -> Option<&EngineUrl> {

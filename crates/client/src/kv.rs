@@ -9,7 +9,7 @@ use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
 use futures_util::stream::{self, BoxStream};
 
-use crate::locks::Context;
+use crate::locks::LockContext;
 
 /// The engine's key-value store; created by `Althing::kv`.
 ///
@@ -29,11 +29,11 @@ use crate::locks::Context;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Kv {
-    context: Arc<Context>,
+    context: Arc<LockContext>,
 }
 
 impl Kv {
-    pub(crate) fn new(context: &Arc<Context>) -> Self {
+    pub(crate) fn new(context: &Arc<LockContext>) -> Self {
         Self { context: context.clone() }
     }
 
@@ -152,7 +152,7 @@ pub fn is_listed(name: &str, prefix: &str) -> bool {
 /// Returns the start of a [reserved](is_reserved) name. Every name with that start is reserved, so
 /// a listing can skip them all.
 pub fn reserved_prefix(name: &str) -> Option<&str> {
-    const ROOTS: [&str; 14] = [
+    const RESERVED_PREFIXES: [&str; 14] = [
         "althing/decisions/",
         "althing/drains/",
         "althing/jobs/",
@@ -171,7 +171,7 @@ pub fn reserved_prefix(name: &str) -> Option<&str> {
 
     let mut starts = [0].into_iter().chain(name.match_indices('/').map(|(at, _)| at + 1));
     starts.find_map(|at| {
-        let root = ROOTS.iter().find(|root| name[at..].starts_with(**root))?;
+        let root = RESERVED_PREFIXES.iter().find(|root| name[at..].starts_with(**root))?;
         Some(&name[..at + root.len()])
     })
 }
@@ -179,7 +179,7 @@ pub fn reserved_prefix(name: &str) -> Option<&str> {
 /// Follows the entries under a prefix; created by [`Kv::watch`].
 #[derive(Debug)]
 pub struct KvWatch {
-    context: Arc<Context>,
+    context: Arc<LockContext>,
     prefix: String,
     known: Option<Vec<Entry>>,
 }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 /// A run in which no machine has ever answered gives up after this many tries of each.
-const TRIES_MAX: u32 = 5;
+const CONNECT_TRIES_MAX: u32 = 5;
 const ANSWER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The state of each machine of a pool, for its workers and for the user.
@@ -57,7 +57,7 @@ impl MachineStates {
 
         for (name, state) in &*self.states.lock() {
             match state {
-                State::Unreachable { tries: TRIES_MAX.., reason } if !has_worked => {
+                State::Unreachable { tries: CONNECT_TRIES_MAX.., reason } if !has_worked => {
                     reasons.push(format!("{name}: {reason}"))
                 }
                 State::Unfit(reason) => {
@@ -79,7 +79,7 @@ impl MachineStates {
     }
 
     /// Returns the machines that take tasks now, or in a moment.
-    pub(crate) fn expected(&self) -> BTreeSet<String> {
+    pub(crate) fn available_soon(&self) -> BTreeSet<String> {
         let mut names = self.working();
         let states = self.states.lock();
         names.extend(
@@ -113,7 +113,7 @@ impl MachineStates {
     }
 
     /// Counts a link until the result is dropped.
-    pub(crate) fn occupy<'a>(&'a self, name: &'a str) -> impl Sized + 'a {
+    pub(crate) fn count_link<'a>(&'a self, name: &'a str) -> impl Sized + 'a {
         self.states.lock().entry(name.to_owned()).and_modify(|state| *state = State::Working);
         *self.links.lock().entry(name.to_owned()).or_default() += 1;
         scopeguard::guard(name, |name| {

@@ -12,14 +12,15 @@ use crate::stored::{Description, Text};
 const NAMES_MAX: usize = 100;
 
 /// What bash runs without a file.
-const BUILTINS: &str = ". : [[ { ! alias break builtin case cd command continue declare eval exec \
-    exit export for function hash if let local mapfile popd pushd read readarray readonly return \
-    select set shift shopt source time trap type typeset ulimit umask unset until wait while";
+const BASH_BUILTINS: &str = "\
+    . : [[ { ! alias break builtin case cd command continue declare eval exec exit export for \
+    function hash if let local mapfile popd pushd read readarray readonly return select set shift \
+    shopt source time trap type typeset ulimit umask unset until wait while";
 
 /// The variables that a shell or Althing sets for each command.
-const PROVIDED: &str = "_ BASH BASHPID EUID HOSTNAME IFS LINENO OLDPWD OSTYPE PPID PWD RANDOM \
-    SECONDS SHELL SHLVL UID PARALLEL_SEQ PARALLEL_JOBSLOT ALTHING_JOB ALTHING_SEQ ALTHING_ATTEMPT \
-    ALTHING_TOKEN";
+const PROVIDED_VARIABLES: &str = "\
+    _ BASH BASHPID EUID HOSTNAME IFS LINENO OLDPWD OSTYPE PPID PWD RANDOM SECONDS SHELL SHLVL UID \
+    PARALLEL_SEQ PARALLEL_JOBSLOT ALTHING_JOB ALTHING_SEQ ALTHING_ATTEMPT ALTHING_TOKEN";
 
 /// The programs whose first argument is a script, without the number of their version.
 const INTERPRETERS: &str = "Rscript bash dash julia lua node perl php python ruby sh zsh";
@@ -85,7 +86,7 @@ pub fn is_command(name: &[u8]) -> bool {
 }
 
 pub fn is_builtin(name: &[u8]) -> bool {
-    BUILTINS.split_ascii_whitespace().any(|builtin| builtin.as_bytes() == name)
+    BASH_BUILTINS.split_ascii_whitespace().any(|builtin| builtin.as_bytes() == name)
 }
 
 /// Returns the variable in which bash has exported the function `name`.
@@ -98,7 +99,7 @@ pub fn exported_function(name: &[u8]) -> Option<(String, Text)> {
 
 /// Adds the exported functions that the scripts name, and those that these name.
 pub fn add_functions(description: &mut Description) {
-    let mut unread = code(description);
+    let mut unread = shell_code_of(description);
     while let Some(text) = unread.pop() {
         for (variable, body) in words(&text).filter_map(exported_function) {
             if description.environment.insert(variable, body.clone()).is_none() {
@@ -111,7 +112,7 @@ pub fn add_functions(description: &mut Description) {
 /// Returns the words of the command that are programs here. A script's first one always counts.
 pub fn programs(description: &Description) -> Vec<String> {
     let command = description.command.iter().map(|word| word.0.clone());
-    let texts: Vec<_> = command.chain(code(description)).collect();
+    let texts: Vec<_> = command.chain(shell_code_of(description)).collect();
 
     let is_other = |name: &[u8]| is_builtin(name) || exported_function(name).is_some();
     let first = texts[0].split(u8::is_ascii_whitespace).next().filter(|first| {
@@ -131,7 +132,7 @@ pub fn programs(description: &Description) -> Vec<String> {
 
 /// Returns a variable that a script reads, and that only GNU parallel sets.
 pub fn variable_of_parallel(description: &Description) -> Option<&'static str> {
-    let texts = code(description);
+    let texts = shell_code_of(description);
     let is_named = |name: &&str| {
         texts.iter().any(|text| words(text).any(|word| word.starts_with(name.as_bytes())))
     };
@@ -144,7 +145,7 @@ pub fn variable_of_parallel(description: &Description) -> Option<&'static str> {
 /// Returns the variables of this process that the scripts read, and neither set nor default.
 pub fn variables(description: &Description) -> Vec<String> {
     let mut is_needed = BTreeMap::new();
-    for text in code(description) {
+    for text in shell_code_of(description) {
         let mut at = 0;
         let mut assigned = None;
         for name in text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_') {
@@ -181,7 +182,8 @@ pub fn variables(description: &Description) -> Vec<String> {
     }
 
     let is_own = |name: &String| {
-        let is_provided = PROVIDED.split_ascii_whitespace().any(|provided| provided == name);
+        let is_provided =
+            PROVIDED_VARIABLES.split_ascii_whitespace().any(|provided| provided == name);
         !is_provided
             && !description.environment.contains_key(name)
             && std::env::var_os(name).is_some_and(|value| !value.is_empty())
@@ -196,7 +198,7 @@ pub fn variables(description: &Description) -> Vec<String> {
 }
 
 /// Returns the scripts of the command, and the bodies of its functions.
-fn code(description: &Description) -> Vec<Vec<u8>> {
+fn shell_code_of(description: &Description) -> Vec<Vec<u8>> {
     let functions =
         description.environment.iter().filter(|(name, _)| name.starts_with("BASH_FUNC_"));
     let template = description.template();

@@ -16,7 +16,7 @@ pub(crate) struct Pattern(Text);
 
 impl Pattern {
     /// Returns the plain paths, and the patterns.
-    pub(crate) fn separate(paths: Vec<Text>) -> (Vec<Text>, Vec<Self>) {
+    pub(crate) fn split_plain_from_patterns(paths: Vec<Text>) -> (Vec<Text>, Vec<Self>) {
         let (patterns, plain) = paths.into_iter().partition(|path| path.0.contains(&WILDCARD));
         (plain, Vec::into_iter(patterns).map(Self).collect())
     }
@@ -28,7 +28,7 @@ impl Pattern {
     }
 
     /// Returns `path` or the folder above it that matches.
-    pub(crate) fn find_in<'a>(&self, path: &'a Path) -> Option<&'a Path> {
+    pub(crate) fn matching_ancestor<'a>(&self, path: &'a Path) -> Option<&'a Path> {
         path.ancestors().find(|candidate| self.matches(candidate))
     }
 
@@ -66,7 +66,7 @@ fn matches_name(pattern: &[u8], name: &[u8]) -> bool {
 fn a_wildcard_stays_within_one_name() {
     let find = |pattern: &str, path| {
         let pattern = Pattern(Text(pattern.replace('%', "\0").into()));
-        pattern.find_in(Path::new(path)).and_then(Path::to_str)
+        pattern.matching_ancestor(Path::new(path)).and_then(Path::to_str)
     };
     assert_eq!(find("out/%.a%.b", "out/x.y.az.b"), Some("out/x.y.az.b"));
     assert_eq!(find("run%", "run7/deep/file"), Some("run7"));

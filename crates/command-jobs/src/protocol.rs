@@ -22,26 +22,26 @@ pub(crate) const VERSION: &str = concat!("althing ", env!("CARGO_PKG_VERSION"), 
 
 /// All that a host knows of a job.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Plan {
+pub(crate) struct JobPlan {
     pub(crate) name: String,
     pub(crate) id: u32,
     pub(crate) description: Description,
     pub(crate) parameters: Parameters,
-    pub(crate) limits: Limits,
+    pub(crate) limits: OutputLimits,
     /// Replaces the number of cores that the host finds.
     pub(crate) cores: Option<u32>,
 }
 
 /// The sizes that the engine stores for one task.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Limits {
+pub(crate) struct OutputLimits {
     pub(crate) json_bytes: usize,
     pub(crate) attachment_bytes: u64,
 }
 
 /// One run of a task's command.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct RunOrder {
     pub(crate) index: u64,
     pub(crate) attempt: u32,
     pub(crate) token: u64,
@@ -55,13 +55,13 @@ pub(crate) struct Order {
     pub(crate) runs_alone: bool,
 }
 
-impl Order {
+impl RunOrder {
     pub(crate) const fn has_returns(&self) -> bool {
         !self.returns.is_empty() || !self.patterns.is_empty()
     }
 
     /// Returns the paths that travel back, given the `matches` of the patterns.
-    pub(crate) fn returns_with(&self, matches: &[Text]) -> Vec<Text> {
+    pub(crate) fn paths_to_return(&self, matches: &[Text]) -> Vec<Text> {
         [&self.returns[..], matches].concat()
     }
 }
@@ -112,13 +112,13 @@ pub(crate) enum Request {
     },
     Sent,
     /// The number names it for `Stop`.
-    Run(u64, Order),
+    Run(u64, RunOrder),
     Stop(u64),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Notice {
-    Ready(Ready),
+    Ready(HostCapacity),
     Unfit(String),
     /// The host takes no further task.
     Leaving,
@@ -128,7 +128,7 @@ pub(crate) enum Notice {
 
 /// What a host offers to a job.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Ready {
+pub(crate) struct HostCapacity {
     pub(crate) name: String,
     pub(crate) cores: u32,
     /// `None` leaves the number to the submitter.
@@ -138,7 +138,7 @@ pub(crate) struct Ready {
     pub(crate) warning: Option<String>,
 }
 
-impl Ready {
+impl HostCapacity {
     pub(crate) fn tasks_at_once(&self) -> u32 {
         self.slots.unwrap_or(self.cores).min(self.tasks_max)
     }

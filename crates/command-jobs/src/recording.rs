@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use althing_text::format_size;
 use tokio::sync::Notify;
 
-use crate::protocol::Limits;
+use crate::protocol::OutputLimits;
 use crate::spool::Spool;
 use crate::stored::{CommandJob, Stream, Text};
 
@@ -16,30 +16,30 @@ use crate::stored::{CommandJob, Stream, Text};
 /// as base64.
 const INLINE_SHARES: [u64; 2] = [700, 32];
 /// The room that a cut standard error leaves for the mark and for its end.
-const CUT_RESERVE: u64 = 64 << 10;
+const TRUNCATION_RESERVE_BYTES: u64 = 64 << 10;
 
 /// Both streams of one run of a command.
-pub(crate) struct Recording {
-    limits: Limits,
+pub(crate) struct OutputRecording {
+    limits: OutputLimits,
     folder: PathBuf,
     stdout: Spool,
     stdout_checksum: AtomicU32,
     stderr: Spool,
     /// The number of bytes at the end of standard error that are not in the spool.
     cut: AtomicU64,
-    fault: OnceLock<Fault>,
+    fault: OnceLock<RecordingError>,
     failed: Notify,
 }
 
 /// Why an output is incomplete.
 #[derive(Clone)]
-pub(crate) enum Fault {
+pub(crate) enum RecordingError {
     OfTask(String),
     OfMachine(String),
 }
 
-impl Recording {
-    pub(crate) fn new(limits: Limits, folder: PathBuf) -> Self {
+impl OutputRecording {
+    pub(crate) fn new(limits: OutputLimits, folder: PathBuf) -> Self {
         Self {
             limits,
             stdout: Spool::in_folder(&folder),
@@ -67,7 +67,7 @@ impl Recording {
         let limit = self.limits.attachment_bytes;
         match self.stdout.size() + bytes.len() as u64 {
             size if size <= limit => self.append(&self.stdout, bytes),
-            _ => self.fail(Fault::OfTask(format!(
+            _ => self.fail(RecordingError::OfTask(format!(
                 "the output exceeds {}; write it to a file",
                 format_size(limit)
             ))),
@@ -75,14 +75,15 @@ impl Recording {
     }
 
     pub(crate) fn add_stderr(&self, bytes: &[u8]) {
-        let room = (self.limits.attachment_bytes - CUT_RESERVE).saturating_sub(self.stderr.size());
+        let room = (self.limits.attachment_bytes - TRUNCATION_RESERVE_BYTES)
+            .saturating_sub(self.stderr.size());
         let (kept, cut) = bytes.split_at(bytes.len().min(room as usize));
         self.append(&self.stderr, kept);
         self.cut.fetch_add(cut.len() as u64, Ordering::Relaxed);
     }
 
     /// Adds to the stream with this number what the recording of another machine has kept.
-    pub(crate) fn add_kept(&self, stream: usize, bytes: &[u8]) -> Result<(), Fault> {
+    pub(crate) fn add_kept(&self, stream: usize, bytes: &[u8]) -> Result<(), RecordingError> {
         match stream {
             0 => self.add_stdout(bytes),
             _ if self.stderr.size() < self.limits.attachment_bytes => {
@@ -99,7 +100,7 @@ impl Recording {
     }
 
     /// Ends a cut standard error with a mark and its `tail`. Fails if other output is missing.
-    pub(crate) fn end(&self, tail: &[u8]) -> Result<(), Fault> {
+    pub(crate) fn append_stderr_tail(&self, tail: &[u8]) -> Result<(), RecordingError> {
         let cut = self.cut.load(Ordering::Relaxed);
         if let missing @ 1.. = cut.saturating_sub(tail.len() as u64) {
             let mark = format!("\n[althing: {missing} bytes of standard error are cut here]\n");
@@ -144,14 +145,14 @@ impl Recording {
             && !bytes.is_empty()
             && let Err(error) = spool.append(bytes)
         {
-            self.fail(Fault::OfMachine(format!(
+            self.fail(RecordingError::OfMachine(format!(
                 "cannot keep the output in {} (TMPDIR): {error}",
                 self.folder.display()
             )));
         }
     }
 
-    fn fail(&self, fault: Fault) {
+    fn fail(&self, fault: RecordingError) {
         if self.fault.set(fault).is_ok() {
             self.failed.notify_one();
         }

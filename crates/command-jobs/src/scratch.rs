@@ -10,16 +10,16 @@ use std::time::Duration;
 use althing_share::share::disk::lock_scope;
 
 /// The name of the file that the owner keeps locked.
-const LOCK: &str = "lock";
+const LOCK_FILE: &str = "lock";
 const WAITING_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Debug)]
-pub(crate) struct Scratch {
+pub(crate) struct ScratchFolder {
     pub(crate) path: PathBuf,
     _lock: File,
 }
 
-impl Scratch {
+impl ScratchFolder {
     pub(crate) fn new(parent: &Path) -> io::Result<Self> {
         fs::create_dir_all(parent)?;
         let prefix = format!("althing-scratch{}.", lock_scope(parent)?);
@@ -36,11 +36,11 @@ impl Scratch {
         let lock = tempfile::NamedTempFile::new_in(&path)?;
         // Where locks fail, others cannot take this one either.
         let _ = lock.as_file().try_lock();
-        Ok(Self { _lock: lock.persist(path.join(LOCK))?, path })
+        Ok(Self { _lock: lock.persist(path.join(LOCK_FILE))?, path })
     }
 }
 
-impl Drop for Scratch {
+impl Drop for ScratchFolder {
     fn drop(&mut self) {
         remove(&self.path);
     }
@@ -66,14 +66,14 @@ pub(crate) fn remove(path: &Path) {
 }
 
 /// Resolves when the disk of `folder` answers, also with an error. No cache answers in its place.
-pub(crate) async fn probe(folder: &Path) {
+pub(crate) async fn probe_disk(folder: &Path) {
     let folder = folder.to_owned();
     althing_process::blocking(move || _ = rustix::fs::statvfs(folder)).await;
 }
 
 /// Resolves when the disk of `folder` has not answered for this `time`.
-pub(crate) async fn hangs(folder: &Path, time: Duration) {
-    while tokio::time::timeout(time, probe(folder)).await.is_ok() {
+pub(crate) async fn wait_until_disk_hangs(folder: &Path, time: Duration) {
+    while tokio::time::timeout(time, probe_disk(folder)).await.is_ok() {
         tokio::time::sleep(time / 4).await;
     }
 }
@@ -112,7 +112,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 }
 
 fn is_abandoned(entry: &fs::DirEntry) -> bool {
-    let open = || File::options().write(true).open(entry.path().join(LOCK));
+    let open = || File::options().write(true).open(entry.path().join(LOCK_FILE));
     entry.metadata().is_ok_and(|found| is_own_folder(&found))
         && open().is_ok_and(|lock| lock.try_lock().is_ok())
 }

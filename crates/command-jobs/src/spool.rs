@@ -40,7 +40,7 @@ impl Spool {
     }
 
     pub fn append(&self, bytes: &[u8]) -> io::Result<()> {
-        self.access(|(file, size)| {
+        self.with_blocking_access(|(file, size)| {
             file.seek(SeekFrom::Start(*size))?;
             file.write_all(bytes).map(|()| *size += bytes.len() as u64)
         })
@@ -51,7 +51,7 @@ impl Spool {
     }
 
     /// A slow disk must not hold up the other tasks of this thread, which renew leases.
-    fn access<T>(&self, action: impl FnOnce(&mut (SpooledTempFile, u64)) -> T) -> T {
+    fn with_blocking_access<T>(&self, action: impl FnOnce(&mut (SpooledTempFile, u64)) -> T) -> T {
         let is_file = self.0.lock().0.is_rolled();
         let action = || action(&mut self.0.lock());
         if is_file { block_in_place(action) } else { action() }
@@ -60,7 +60,7 @@ impl Spool {
 
 impl Read for SpoolReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.spool.access(|(file, _)| {
+        let count = self.spool.with_blocking_access(|(file, _)| {
             file.seek(SeekFrom::Start(self.at))?;
             file.read(buffer)
         })?;

@@ -36,7 +36,7 @@ pub(crate) struct Applier<M: StateMachine> {
     host: Arc<MachineHost<M>>,
     /// The next batch is sent when the last is finished or abandoned.
     batches: mpsc::Sender<Batch<M>>,
-    running: Option<oneshot::Receiver<Finished<M>>>,
+    running: Option<oneshot::Receiver<FinishedBatch<M>>>,
     leader: Option<NodeId>,
     /// Whether the state may have changed since the members last compared it.
     needs_comparison: bool,
@@ -44,12 +44,12 @@ pub(crate) struct Applier<M: StateMachine> {
 
 /// Each entry has its local proposer, if there is one.
 type Entries<M> = Vec<(Entry, Option<Responder<Outcome<M>>>)>;
-type Finished<M> = (Entries<M>, Arc<Roster>);
+type FinishedBatch<M> = (Entries<M>, Arc<Roster>);
 
 struct Batch<M: StateMachine> {
     state: SharedState<M>,
     entries: Entries<M>,
-    finished: oneshot::Sender<Finished<M>>,
+    finished: oneshot::Sender<FinishedBatch<M>>,
 }
 
 impl<M: StateMachine> Applier<M> {
@@ -62,7 +62,7 @@ impl<M: StateMachine> Applier<M> {
         Ok(Self { host, batches, running: None, leader: None, needs_comparison: false })
     }
 
-    fn publish(&self, roster: Arc<Roster>) {
+    fn publish_roster(&self, roster: Arc<Roster>) {
         let before = std::mem::replace(&mut *self.host.roster.lock(), roster.clone());
         if !Arc::ptr_eq(&before, &roster) {
             self.publish_leader();
@@ -116,7 +116,7 @@ impl<M: StateMachine> Application for Applier<M> {
     type Request = Proposal<M>;
     type Output = Outcome<M>;
     /// `None` after a fault, which the host has.
-    type Finished = Option<Finished<M>>;
+    type Finished = Option<FinishedBatch<M>>;
 
     fn initial() -> Self::State {
         Arc::default()
@@ -169,7 +169,7 @@ impl<M: StateMachine> Application for Applier<M> {
     ) -> Result<(), NodeError> {
         let (entries, roster) = finished.ok_or(NodeError::Panicked)?;
         entries.iter().for_each(|(entry, _)| progress.record(now, entry));
-        self.publish(roster);
+        self.publish_roster(roster);
         Ok(())
     }
 
@@ -185,7 +185,7 @@ impl<M: StateMachine> Application for Applier<M> {
     fn install(&mut self, state: Self::State) -> Self::State {
         let roster = roster_of_new(&state);
         let replaced = std::mem::replace(&mut *self.host.state.lock(), state);
-        self.publish(roster);
+        self.publish_roster(roster);
         replaced
     }
 

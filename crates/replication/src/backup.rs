@@ -67,7 +67,7 @@ impl<M: StateMachine> Replicated<M> {
     /// # Errors
     /// The file is damaged or of another machine, or the folder is not empty.
     pub fn restore(config: &Config, file: impl AsRef<Path>) -> Result<(), Error> {
-        let settings = config.clone().join(false).settings()?;
+        let settings = config.clone().join(false).validated_settings()?;
         let file = file.as_ref();
         restore::<M>(&settings, file).map_err(|error| {
             let kind = match error {

@@ -156,7 +156,7 @@ impl Config {
     }
 
     /// Validates it, and completes it from the folder.
-    pub(crate) fn settings(&self) -> Result<Settings, Error> {
+    pub(crate) fn validated_settings(&self) -> Result<Settings, Error> {
         let mut given = self.settings.clone();
         let times = [given.election_timeout, given.request_timeout, given.corrupt_check_time];
         if !times

@@ -55,12 +55,13 @@ impl Error {
 
     pub(crate) fn of_node(error: impl Into<NodeError>) -> Self {
         use NodeError::{DataLost, LogRolledBack, OtherProtocol, Settings, StartedBefore, Tls};
-        const REPLACE: &str = "call `remove_member` and `add_member` on another node, and open \
-                               this one with `join` on an empty folder";
+        const REPLACE_MEMBER_HINT: &str = "\
+            call `remove_member` and `add_member` on another node, and open this one with `join` \
+            on an empty folder";
         match error.into() {
             error @ (Settings(_) | Tls(_) | OtherProtocol(_)) => Self::input(error),
             error @ (DataLost(_) | LogRolledBack { .. } | StartedBefore(_)) => {
-                Self::new(ErrorKind::Stopped, format!("{error}; {REPLACE}"))
+                Self::new(ErrorKind::Stopped, format!("{error}; {REPLACE_MEMBER_HINT}"))
             }
             error => Self::new(ErrorKind::Stopped, error),
         }

@@ -96,7 +96,7 @@ impl<M: StateMachine> Replicated<M> {
 
         let peer_urls = vec![self.node.settings.peer_url(address)];
         let member = NewMember { peer_urls, is_learner: false, is_witness: false };
-        self.changed(self.node.handle.add_member(member).await.map(drop)).await
+        self.explain_change_outcome(self.node.handle.add_member(member).await.map(drop)).await
     }
 
     /// Removes the member with this name or address for good. Its node stops.
@@ -104,8 +104,8 @@ impl<M: StateMachine> Replicated<M> {
     /// # Errors
     /// There is no such member, or no majority of the remaining ones responds.
     pub async fn remove_member(&self, member: &str) -> Result<(), Error> {
-        let id = self.find(member).await?;
-        self.changed(self.node.handle.remove_member(id).await).await
+        let id = self.find_member_id(member).await?;
+        self.explain_change_outcome(self.node.handle.remove_member(id).await).await
     }
 
     /// Hands the leadership from this node to the member with this name or address.
@@ -113,8 +113,8 @@ impl<M: StateMachine> Replicated<M> {
     /// # Errors
     /// This node does not lead, or that member does not take over.
     pub async fn transfer_leadership(&self, member: &str) -> Result<(), Error> {
-        let id = self.find(member).await?;
-        self.changed(self.node.handle.transfer_leadership(id).await).await
+        let id = self.find_member_id(member).await?;
+        self.explain_change_outcome(self.node.handle.transfer_leadership(id).await).await
     }
 
     /// Declares that this node's state is right, although it counts as diverged. The other members
@@ -133,7 +133,7 @@ impl<M: StateMachine> Replicated<M> {
         let index = self.node.handle.applied();
         match self.node.propose(&Record::Verdict { index, members }).await {
             Ok(_) => self.catch_up().await,
-            Err(error) => Err(self.explain(error).await),
+            Err(error) => Err(self.explain_request_error(error).await),
         }
     }
 
@@ -141,7 +141,7 @@ impl<M: StateMachine> Replicated<M> {
     pub(crate) fn check_not_diverged(&self) -> Result<(), Error> {
         let Some(index) = self.node.host.diverged_by(self.node.handle.node) else { return Ok(()) };
 
-        let names = self.names_where(|member| member.diverged_by.is_some());
+        let names = self.member_names_where(|member| member.diverged_by.is_some());
         let message = format!(
             "the state of {names} has diverged by log entry {index}; make `apply` deterministic, \
              raise `VERSION` with each change of the state's fields, and replace the member, or \
@@ -159,7 +159,7 @@ impl<M: StateMachine> Replicated<M> {
         }
 
         self.catch_up().await?;
-        let names = self.names_where(|member| member.version < Some(needed));
+        let names = self.member_names_where(|member| member.version < Some(needed));
         if names.is_empty() {
             return Ok(());
         }
@@ -167,7 +167,7 @@ impl<M: StateMachine> Replicated<M> {
         Err(Error::new(ErrorKind::Unavailable, message))
     }
 
-    fn names_where(&self, is_meant: impl Fn(&Member) -> bool) -> String {
+    fn member_names_where(&self, is_meant: impl Fn(&Member) -> bool) -> String {
         Vec::from_iter(self.known_members().into_iter().filter(is_meant).map(|member| member.name))
             .join(", ")
     }
@@ -188,7 +188,7 @@ impl<M: StateMachine> Replicated<M> {
         members
     }
 
-    async fn find(&self, member: &str) -> Result<NodeId, Error> {
+    async fn find_member_id(&self, member: &str) -> Result<NodeId, Error> {
         let mut found = self.members().await?;
         found.retain(|known| known.name == member || known.address == member);
         match &found[..] {
@@ -198,11 +198,14 @@ impl<M: StateMachine> Replicated<M> {
         }
     }
 
-    async fn changed(&self, outcome: Result<(), ChangeOrTransferError>) -> Result<(), Error> {
+    async fn explain_change_outcome(
+        &self,
+        outcome: Result<(), ChangeOrTransferError>,
+    ) -> Result<(), Error> {
         use ChangeOrTransferError::{Refused, Request, TransferTookTooLong};
         match outcome {
             Ok(()) => Ok(()),
-            Err(Request(error)) => Err(self.explain(error).await),
+            Err(Request(error)) => Err(self.explain_request_error(error).await),
             Err(error @ TransferTookTooLong) => Err(Error::new(ErrorKind::Unknown, error)),
             Err(Refused(why @ MemberChangeRejection::Unhealthy)) => {
                 Err(Error::new(ErrorKind::Unavailable, why))

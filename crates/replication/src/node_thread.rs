@@ -20,7 +20,7 @@ use crate::runtime::{
 use crate::{Config, Error, ErrorKind, StateMachine};
 
 /// Set once the folder and the port are free again.
-pub(crate) type Ended = Arc<SetOnce<Result<(), Error>>>;
+pub(crate) type EndSignal = Arc<SetOnce<Result<(), Error>>>;
 
 /// A running node.
 pub(crate) struct Node<M: StateMachine> {
@@ -36,9 +36,9 @@ pub(crate) struct Node<M: StateMachine> {
 pub(crate) async fn start<M: StateMachine>(
     config: Config,
     stop: watch::Receiver<()>,
-) -> Result<(Arc<Node<M>>, Ended), Error> {
+) -> Result<(Arc<Node<M>>, EndSignal), Error> {
     let (ready, node) = oneshot::channel();
-    let ended = Ended::default();
+    let ended = EndSignal::default();
     let end = ended.clone();
 
     let run = move || {
@@ -59,7 +59,7 @@ pub(crate) async fn start<M: StateMachine>(
     }
 }
 
-pub(crate) async fn cause_of_stop(ended: &Ended) -> Error {
+pub(crate) async fn cause_of_stop(ended: &EndSignal) -> Error {
     let error = ended.wait().await.clone().err();
     error.unwrap_or_else(|| Error::new(ErrorKind::Stopped, "the node was shut down"))
 }
@@ -95,7 +95,7 @@ async fn run<M: StateMachine>(
 async fn recover<M: StateMachine>(
     config: Config,
 ) -> Result<(Arc<Node<M>>, Runtime<Applier<M>>), Error> {
-    let settings = config.settings()?;
+    let settings = config.validated_settings()?;
     let tls = config.open_tls(&settings.advertise_peer)?;
     if let Some(tls) = &tls {
         althing_spawn::task(tls.clone().reload_periodically(drop));
@@ -114,7 +114,8 @@ async fn recover<M: StateMachine>(
         None => {
             let asked = timeout(config.open_timeout, ask_peers(&settings, &transport, &sockets));
             let late = |_| {
-                let message = transport.explain("the other members have not admitted this node");
+                let message =
+                    transport.add_diagnosis("the other members have not admitted this node");
                 Error::new(ErrorKind::Unavailable, message)
             };
             asked.await.map_err(late)?.map_err(Error::of_node)?

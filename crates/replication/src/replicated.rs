@@ -7,7 +7,7 @@ use althing_core::Entry;
 use althing_state_machine::{Record, Ticket, encode};
 use tokio::sync::watch;
 
-use crate::node_thread::{self, Ended, Node, cause_of_stop};
+use crate::node_thread::{self, EndSignal, Node, cause_of_stop};
 use crate::runtime::RequestError;
 use crate::runtime::tls::unix_seconds;
 use crate::{Config, Error, ErrorKind, StateMachine};
@@ -21,7 +21,7 @@ const COMMAND_BYTES_MAX: usize = Entry::PAYLOAD_SIZE_MAX - 1024;
 pub struct Replicated<M: StateMachine> {
     pub(crate) node: Arc<Node<M>>,
     stop: watch::Sender<()>,
-    ended: Ended,
+    ended: EndSignal,
 }
 
 impl<M: StateMachine> Replicated<M> {
@@ -114,19 +114,21 @@ impl<M: StateMachine> Replicated<M> {
             Err(RequestError::TimedOut) => {
                 Err(Error::new(ErrorKind::Unavailable, "this node has not caught up in time"))
             }
-            Err(error) => Err(self.explain(error).await),
+            Err(error) => Err(self.explain_request_error(error).await),
         }
     }
 
-    pub(crate) async fn explain(&self, error: RequestError) -> Error {
+    pub(crate) async fn explain_request_error(&self, error: RequestError) -> Error {
         let transport = &self.node.transport;
         match error {
             RequestError::Stopped => cause_of_stop(&self.ended).await,
             RequestError::TimedOut => {
                 let message = "the change was not confirmed in time, and may still be applied";
-                Error::new(ErrorKind::Unknown, transport.explain(message))
+                Error::new(ErrorKind::Unknown, transport.add_diagnosis(message))
             }
-            error => Error::new(ErrorKind::Unavailable, transport.explain(&error.to_string())),
+            error => {
+                Error::new(ErrorKind::Unavailable, transport.add_diagnosis(&error.to_string()))
+            }
         }
     }
 
@@ -148,7 +150,7 @@ impl<M: StateMachine> Replicated<M> {
         let record = Record::Command(ticket, &bytes);
         match self.node.propose(&record).await {
             Ok(outcome) => outcome.expect("it is a command").map_err(Error::of_refusal),
-            Err(error) => Err(self.explain(error).await),
+            Err(error) => Err(self.explain_request_error(error).await),
         }
     }
 }

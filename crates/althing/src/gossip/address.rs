@@ -54,26 +54,28 @@ pub(super) async fn bind(
     let is_local = wanted.ip().is_loopback() && address.ip().is_loopback();
     let needs_key = !is_local || !remote_seeds.is_empty();
     if needs_key && !has_key {
-        return Err(input("gossip beyond loopback needs a key").with_hint(super::keys::HINT));
+        return Err(
+            input_error("gossip beyond loopback needs a key").with_hint(super::keys::KEY_HINT)
+        );
     }
     if address.is_ipv4() != wanted.is_ipv4() && wanted.ip() != Ipv6Addr::UNSPECIFIED {
-        return Err(input(format!("{wanted} and {address} are of different IP versions")));
+        return Err(input_error(format!("{wanted} and {address} are of different IP versions")));
     }
 
     if address.ip().is_unspecified() {
         address.set_ip(own_address(wanted, seeds).await.ok_or_else(|| {
-            input(format!("other nodes cannot connect to {address}")).with_hint(
+            input_error(format!("other nodes cannot connect to {address}")).with_hint(
                 "no seed beyond loopback shows its address; listen on it, or advertise it",
             )
         })?);
     }
     if let Some(seed) = remote_seeds.first().filter(|_| address.ip().is_loopback()) {
-        return Err(input(format!("the seed {seed} cannot reach this node at {address}"))
+        return Err(input_error(format!("the seed {seed} cannot reach this node at {address}"))
             .with_hint("listen on this machine's address, or on 0.0.0.0"));
     }
 
     open(wanted, address).await.map_err(|error| {
-        input(format!("cannot listen on {wanted}"))
+        input_error(format!("cannot listen on {wanted}"))
             .with_source(error)
             .with_hint("choose an address of this machine, and a port that is free for TCP and UDP")
     })
@@ -138,18 +140,19 @@ async fn open(wanted: SocketAddr, mut address: SocketAddr) -> io::Result<Sockets
 impl Sockets {
     /// Fails if somebody else answers at the announced address, whose place this node would take.
     pub(super) async fn require_own_address(&self, keys: &Keys) -> Result<(), Error> {
+        let own_call = Link::connect_and_request(self.address, keys.clone(), &Request::Members);
         let answer = tokio::select! {
             _ = self.tcp.accept() => return Ok(()),
             // Not every port mapping works from the inside.
             () = sleep(OWN_CALL_TIMEOUT) => return Ok(()),
-            answer = Link::call(self.address, keys.clone(), &Request::Members) => answer,
+            answer = own_call => answer,
         };
         match answer {
             Err(error) if error.kind() == ErrorKind::Unreachable => {
                 tracing::warn!("the advertised address may be wrong: {}", error.message());
                 Ok(())
             }
-            _ => Err(input(format!("another program answers at {}", self.address))
+            _ => Err(input_error(format!("another program answers at {}", self.address))
                 .with_hint("advertise the address at which others reach this node")),
         }
     }
@@ -169,7 +172,7 @@ impl Seeds {
                 address.is_ipv4() == self.own.is_ipv4() && (address.ip().is_loopback() || !is_local)
             });
             if found.is_empty() {
-                Err(input(format!("{name} has no address that {} can reach", self.own)))
+                Err(input_error(format!("{name} has no address that {} can reach", self.own)))
             } else {
                 Ok(found)
             }
@@ -215,10 +218,10 @@ fn require_port(text: &str) -> Result<(), Error> {
     if is_named || text.parse::<SocketAddr>().is_ok() {
         return Ok(());
     }
-    Err(input(format!("{text:?} is no address"))
+    Err(input_error(format!("{text:?} is no address"))
         .with_hint("write HOST:PORT, with an IPv6 address in brackets"))
 }
 
-fn input(message: impl Into<String>) -> Error {
+fn input_error(message: impl Into<String>) -> Error {
     Error::new(ErrorKind::Input, message)
 }

@@ -12,13 +12,13 @@ use tokio::time::timeout;
 
 use super::address::{self, Seeds};
 use super::driver::Driver;
-use super::{Gossip, Keys, Member, Name, Tags, invalid};
+use super::{Gossip, Keys, Member, Name, Tags, input_error};
 use crate::{Error, ErrorKind};
 
 const PROBE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// How many probe intervals a joining node waits until an earlier node with its name is found dead.
-const NAME_PROBES: u32 = 60;
+const NAME_CONFLICT_PROBES: u32 = 60;
 
 /// The settings of a node. [`Gossip::builder`] creates them.
 #[derive(Clone, Debug)]
@@ -89,10 +89,10 @@ impl Builder {
             return Err(Error::new(ErrorKind::Input, "a probe interval is from 50 ms to a minute"));
         }
 
-        let name = Name::new(&name).map_err(invalid)?;
+        let name = Name::new(&name).map_err(input_error)?;
         let none = Tags::default();
         let changes = tags.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
-        let tags = none.changed(changes).map_err(invalid)?;
+        let tags = none.changed(changes).map_err(input_error)?;
 
         let sockets = address::bind(&listen, advertise.as_deref(), &seeds, keys.is_some()).await?;
         let address = sockets.address;
@@ -101,7 +101,7 @@ impl Builder {
         let unix_millis = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
         let random = Random::new(rand::random());
         let start = Start { name: name.clone(), address, tags, unix_millis, random };
-        let keys = keys.unwrap_or_else(Keys::none);
+        let keys = keys.unwrap_or_else(Keys::well_known);
         if advertise.is_some() {
             sockets.require_own_address(&keys).await?;
         }
@@ -116,8 +116,8 @@ impl Builder {
                 list.iter().any(|member| member.name == name && member.address == address),
             )
         };
-        let mut lists = gossip.driver.lists().filter(has_name);
-        match timeout(probe_interval * NAME_PROBES, lists.next()).await {
+        let mut lists = gossip.driver.member_lists().filter(has_name);
+        match timeout(probe_interval * NAME_CONFLICT_PROBES, lists.next()).await {
             Ok(None) => Err(gossip.failed().await),
             _ => Ok(gossip),
         }
@@ -127,7 +127,7 @@ impl Builder {
 impl Gossip {
     async fn contact_seeds(&self, seeds: &Seeds) -> Result<(), Error> {
         let (addresses, mut problem) = seeds.resolve().await;
-        let exchanges = addresses.into_iter().map(|seed| self.driver.exchange(seed));
+        let exchanges = addresses.into_iter().map(|seed| self.driver.exchange_state_with(seed));
         let mut exchanges = FuturesUnordered::from_iter(exchanges);
         let is_refusal =
             |error: &Error| matches!(error.kind(), ErrorKind::Denied | ErrorKind::Unsupported);

@@ -15,19 +15,19 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::address::{Seeds, Sockets};
-use super::keys::OVERHEAD;
-use super::link::{Link, PROTOCOL, Request, TIMEOUT, encoded, within};
+use super::keys::SEAL_OVERHEAD_BYTES;
+use super::link::{Link, PROTOCOL_MAGIC, Request, TIMEOUT, encoded, with_timeout};
 use super::{Keys, Member, serve};
 use crate::{Error, ErrorKind, clock};
 
 /// The number of exchanges that run at a time. Further ones are left to a later round.
 const EXCHANGES_MAX: usize = 8;
 /// The number of waiting datagrams that are read before a tick.
-const DRAIN_MAX: usize = 1024;
+const DATAGRAMS_PER_TICK_MAX: usize = 1024;
 /// The probe intervals between two lookups of the seeds.
-const LOOKUP_PROBES: u32 = 5;
+const PROBES_PER_SEED_LOOKUP: u32 = 5;
 /// After this many ticks without a datagram, a node that knows other members warns.
-const SILENT_TICKS: u32 = 10 * TICKS_PER_PROBE;
+const SILENT_TICKS_BEFORE_WARNING: u32 = 10 * TICKS_PER_PROBE;
 /// The least time between two warnings about senders without the key.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -47,7 +47,7 @@ pub(super) struct Driver {
 const STOPPED: u64 = u64::MAX;
 
 /// Marks the node as stopped, also if its task is aborted.
-struct Running(Arc<Driver>);
+struct RunningGuard(Arc<Driver>);
 
 impl Driver {
     pub(super) fn spawn(
@@ -69,8 +69,8 @@ impl Driver {
             last_warning: Mutex::new(None),
         });
 
-        let running = Running(driver.clone());
-        let lookup_pause = probe_interval * LOOKUP_PROBES;
+        let running = RunningGuard(driver.clone());
+        let lookup_pause = probe_interval * PROBES_PER_SEED_LOOKUP;
         let task = althing_spawn::task(async move {
             let driver = &running.0;
             tokio::select! {
@@ -84,7 +84,7 @@ impl Driver {
     }
 
     /// Calls the node, and does what it asks for.
-    pub(super) fn call<T>(&self, call: impl FnOnce(&mut Node, Time) -> T) -> T {
+    pub(super) fn step_node<T>(&self, call: impl FnOnce(&mut Node, Time) -> T) -> T {
         let mut node = self.node.lock();
         let value = call(&mut node, now());
         for output in node.outputs() {
@@ -118,7 +118,7 @@ impl Driver {
     }
 
     /// Returns the members now and after each change, until the node stops.
-    pub(super) fn lists(self: &Arc<Self>) -> BoxStream<'static, Vec<Member>> {
+    pub(super) fn member_lists(self: &Arc<Self>) -> BoxStream<'static, Vec<Member>> {
         let mut revision = self.revision.subscribe();
         revision.mark_changed();
         let next = |(driver, mut revision): (Arc<Self>, watch::Receiver<u64>)| async move {
@@ -133,28 +133,28 @@ impl Driver {
 
     /// Returns the own member afterwards.
     pub(super) fn change_tags(&self, changes: &[(&str, Option<&str>)]) -> Result<Member, Invalid> {
-        self.call(|node, now| {
+        self.step_node(|node, now| {
             node.set_tags(node.tags().changed(changes.iter().copied())?, now);
             Ok(node.own_member(now))
         })
     }
 
-    pub(super) async fn exchange(&self, peer: SocketAddr) -> Result<(), Error> {
+    pub(super) async fn exchange_state_with(&self, peer: SocketAddr) -> Result<(), Error> {
         let keys = self.keys.lock().clone();
         let exchange = async {
-            let mut link = Link::call(peer, keys, &Request::Exchange).await?;
+            let mut link = Link::connect_and_request(peer, keys, &Request::Exchange).await?;
             let state = link.receive(State::decode).await?;
-            let own = self.call(|node, now| {
+            let own = self.step_node(|node, now| {
                 node.merge(&state, now);
                 node.state(now)
             });
             link.send(|writer| own.encode(writer)).await
         };
-        within(TIMEOUT, peer, exchange).await
+        with_timeout(TIMEOUT, peer, exchange).await
     }
 
     /// Waits until the node has stopped by itself, and has told the others.
-    pub(super) async fn failure(&self) -> Error {
+    pub(super) async fn wait_for_failure(&self) -> Error {
         let _ = self.revision.subscribe().wait_for(|revision| *revision == STOPPED).await;
         let stopped = || Error::new(ErrorKind::Lost, "the runtime of this node has shut down");
         self.failure.borrow().clone().unwrap_or_else(stopped)
@@ -173,7 +173,7 @@ impl Driver {
         let mut ticks = interval(tick);
         let mut silent_ticks = 0_u32;
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut buffer = [0; Datagram::BYTES_MAX + OVERHEAD];
+        let mut buffer = [0; Datagram::BYTES_MAX + SEAL_OVERHEAD_BYTES];
 
         while !self.node.lock().has_left() {
             let is_tick = tokio::select! {
@@ -186,14 +186,14 @@ impl Driver {
                 let (length, source) = socket.try_recv_from(&mut buffer).ok()?;
                 Some(self.receive(&buffer[..length], source))
             });
-            if received.take(DRAIN_MAX).filter(|is_valid| *is_valid).count() > 0 {
+            if received.take(DATAGRAMS_PER_TICK_MAX).filter(|is_valid| *is_valid).count() > 0 {
                 silent_ticks = 0;
             }
 
             if is_tick {
-                self.call(Node::tick);
+                self.step_node(Node::tick);
                 silent_ticks = silent_ticks.saturating_add((!self.node.lock().is_alone()).into());
-                if silent_ticks == SILENT_TICKS {
+                if silent_ticks == SILENT_TICKS_BEFORE_WARNING {
                     silent_ticks += 1;
                     tracing::warn!("no datagram arrives; check that UDP reaches {}", self.address);
                 }
@@ -205,26 +205,27 @@ impl Driver {
 
     /// Returns whether the bytes are a datagram of this cluster.
     fn receive(&self, bytes: &[u8], source: SocketAddr) -> bool {
-        let opened = self.keys.lock().open(PROTOCOL, bytes);
+        let opened = self.keys.lock().open(PROTOCOL_MAGIC, bytes);
         let datagram =
             opened.and_then(|(bytes, _)| Datagram::decode(&mut Reader::new(&bytes)).ok());
         let Some(datagram) = datagram else {
             self.warn_of_unknown_peer(source);
             return false;
         };
-        self.call(|node, now| node.receive(datagram, now));
+        self.step_node(|node, now| node.receive(datagram, now));
         true
     }
 
     /// A datagram that cannot leave is lost like any other.
     fn send(&self, to: SocketAddr, datagram: &Datagram) {
-        let sealed = self.keys.lock().seal(PROTOCOL, encoded(|writer| datagram.encode(writer)));
+        let sealed =
+            self.keys.lock().seal(PROTOCOL_MAGIC, encoded(|writer| datagram.encode(writer)));
         let _ = self.sender.lock().as_ref().map(|socket| socket.send_to(&sealed, to));
     }
 
     async fn run_exchanges(&self, mut wanted: mpsc::Receiver<SocketAddr>) {
         let exchange = |peer| async move {
-            match self.exchange(peer).await {
+            match self.exchange_state_with(peer).await {
                 Err(error) if error.kind() == ErrorKind::Denied => self.warn_of_unknown_peer(peer),
                 Err(error) => tracing::debug!("cannot exchange the members: {error}"),
                 Ok(()) => {}
@@ -239,14 +240,14 @@ impl Driver {
             // While the name server is down, the last addresses are the best guess.
             match seeds.resolve().await {
                 (found, Some(_)) if found.is_empty() => {}
-                (found, _) => self.call(|node, _| node.set_seeds(found)),
+                (found, _) => self.step_node(|node, _| node.set_seeds(found)),
             }
             sleep(pause).await;
         }
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningGuard {
     fn drop(&mut self) {
         self.0.sender.lock().take();
         self.0.revision.send_replace(STOPPED);

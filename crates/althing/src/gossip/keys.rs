@@ -8,10 +8,11 @@ use ring::digest::{SHA256, digest};
 
 use crate::{Error, ErrorKind};
 
-pub(super) const HINT: &str = "make one with `head -c 32 /dev/urandom | base64`, and give it to \
-                               each node in ALTHING_GOSSIP_KEY or --key-file";
+pub(super) const KEY_HINT: &str = "\
+    make one with `head -c 32 /dev/urandom | base64`, and give it to each node in \
+    ALTHING_GOSSIP_KEY or --key-file";
 /// What sealing adds: a nonce and a tag.
-pub(super) const OVERHEAD: usize = NONCE_LEN + 16;
+pub(super) const SEAL_OVERHEAD_BYTES: usize = NONCE_LEN + 16;
 const KEY_BYTES_MIN: usize = 16;
 /// Maximum number of keys. Each is tried on each datagram.
 const KEYS_MAX: usize = 8;
@@ -44,14 +45,14 @@ impl Keys {
             _ if words.iter().any(|word| word.len() < KEY_BYTES_MIN) => {
                 "a key has fewer than 16 bytes; each word and line is one"
             }
-            _ => return Ok(Self(words.into_iter().map(derive).collect())),
+            _ => return Ok(Self(words.into_iter().map(derive_key).collect())),
         };
-        Err(Error::new(ErrorKind::Input, problem).with_hint(HINT))
+        Err(Error::new(ErrorKind::Input, problem).with_hint(KEY_HINT))
     }
 
     /// Returns the key that everybody knows.
-    pub(super) fn none() -> Self {
-        Self([derive("")].into())
+    pub(super) fn well_known() -> Self {
+        Self([derive_key("")].into())
     }
 
     /// `context` is not sent, and must be the same for opening.
@@ -79,7 +80,7 @@ impl Keys {
     }
 }
 
-fn derive(text: &str) -> LessSafeKey {
+fn derive_key(text: &str) -> LessSafeKey {
     let bytes = digest(&SHA256, format!("althing gossip key {text}").as_bytes());
     LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, bytes.as_ref()).expect("it has 32 bytes"))
 }

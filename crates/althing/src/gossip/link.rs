@@ -1,8 +1,8 @@
 //! A TCP connection to a node, and the requests on it.
 //!
-//! Each side first sends [`PROTOCOL`] and a random challenge. Frames follow, with their length
-//! before them. Each is sealed for its place in this connection, so none can be replayed. A node
-//! answers a frame that it cannot open with an empty one.
+//! Each side first sends [`PROTOCOL_MAGIC`] and a random challenge. Frames follow, with their
+//! length before them. Each is sealed for its place in this connection, so none can be replayed. A
+//! node answers a frame that it cannot open with an empty one.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,11 +14,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::Keys;
-use super::keys::OVERHEAD;
+use super::keys::SEAL_OVERHEAD_BYTES;
 use crate::{Error, ErrorKind};
 
 /// Its last byte is the version of all messages. It is also the context of a datagram.
-pub(super) const PROTOCOL: &[u8; 16] = b"althing gossip 1";
+pub(super) const PROTOCOL_MAGIC: &[u8; 16] = b"althing gossip 1";
 /// The time for one request or exchange.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a request. It bounds the memory that a caller without the key can take.
@@ -47,7 +47,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) async fn call(
+    pub(super) async fn connect_and_request(
         peer: SocketAddr,
         keys: Keys,
         request: &Request,
@@ -58,15 +58,15 @@ impl Link {
                 .with_hint("check that `althing gossip join` listens there")
         })?;
 
-        let mut link = Self::greet(stream, peer, keys).await?;
+        let mut link = Self::handshake(stream, peer, keys).await?;
         link.send(|writer| request.encode(writer)).await.map(|()| link)
     }
 
-    pub(super) async fn answer(
+    pub(super) async fn accept_request(
         (stream, peer): (TcpStream, SocketAddr),
         keys: Keys,
     ) -> Result<(Self, Request), Error> {
-        let mut link = Self::greet(stream, peer, keys).await?;
+        let mut link = Self::handshake(stream, peer, keys).await?;
         let request = link.receive_at_most(REQUEST_BYTES_MAX, Request::decode).await;
         if request.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied) {
             let _ = link.stream.write_u32(0).await;
@@ -74,21 +74,25 @@ impl Link {
         Ok((link, request?))
     }
 
-    async fn greet(mut stream: TcpStream, peer: SocketAddr, keys: Keys) -> Result<Self, Error> {
+    async fn handshake(mut stream: TcpStream, peer: SocketAddr, keys: Keys) -> Result<Self, Error> {
         let own = rand::random::<[u8; 16]>();
         let mut theirs = [[0; 16]; 2];
 
         let exchange = async {
             stream.set_nodelay(true)?;
-            stream.write_all([*PROTOCOL, own].as_flattened()).await?;
+            stream.write_all([*PROTOCOL_MAGIC, own].as_flattened()).await?;
             stream.read_exact(theirs.as_flattened_mut()).await
         };
         let result = exchange.await;
 
         let what = match theirs {
-            [name, _] if name[..15] != PROTOCOL[..15] && name != [0; 16] => "is no gossip node",
-            _ if result.is_err() => return Err(broken(peer, io::ErrorKind::UnexpectedEof.into())),
-            [name, _] if name != *PROTOCOL => "has another version of the protocol",
+            [name, _] if name[..15] != PROTOCOL_MAGIC[..15] && name != [0; 16] => {
+                "is no gossip node"
+            }
+            _ if result.is_err() => {
+                return Err(connection_error(peer, io::ErrorKind::UnexpectedEof.into()));
+            }
+            [name, _] if name != *PROTOCOL_MAGIC => "has another version of the protocol",
             [_, challenge] if challenge == own => "repeats what it receives",
             [_, challenge] => {
                 let pair = |pair: [[u8; 16]; 2]| (pair.as_flattened().as_chunks().0[0], 0);
@@ -105,11 +109,11 @@ impl Link {
     pub(super) async fn send(&mut self, encode: impl FnOnce(&mut Writer<'_>)) -> Result<(), Error> {
         let sealed = self.keys.seal(&next_context(&mut self.sending), encoded(encode));
         let frame = [&(sealed.len() as u32).to_be_bytes()[..], &sealed].concat();
-        self.stream.write_all(&frame).await.map_err(|error| broken(self.peer, error))
+        self.stream.write_all(&frame).await.map_err(|error| connection_error(self.peer, error))
     }
 
     pub(super) async fn receive<T>(&mut self, decode: Decode<T>) -> Result<T, Error> {
-        self.receive_at_most(State::BYTES_MAX + OVERHEAD, decode).await
+        self.receive_at_most(State::BYTES_MAX + SEAL_OVERHEAD_BYTES, decode).await
     }
 
     async fn receive_at_most<T>(&mut self, max: usize, decode: Decode<T>) -> Result<T, Error> {
@@ -122,7 +126,7 @@ impl Link {
             let is_whole = frame.read_to_end(&mut sealed).await? == length;
             if is_whole { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
         };
-        read.await.map_err(|error| broken(peer, error))?;
+        read.await.map_err(|error| connection_error(peer, error))?;
 
         let opened = self.keys.open(&next_context(&mut self.receiving), &sealed);
         let (bytes, key) = opened.ok_or_else(|| {
@@ -186,7 +190,7 @@ pub(super) fn encoded(encode: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
 }
 
 /// Fails if `work` with `peer` takes longer than `time`.
-pub(super) async fn within<T>(
+pub(super) async fn with_timeout<T>(
     time: Duration,
     peer: SocketAddr,
     work: impl Future<Output = Result<T, Error>>,
@@ -202,7 +206,7 @@ fn next_context((challenges, count): &mut ([u8; 32], u64)) -> Vec<u8> {
     [&challenges[..], &count.to_le_bytes()].concat()
 }
 
-fn broken(peer: SocketAddr, error: io::Error) -> Error {
+fn connection_error(peer: SocketAddr, error: io::Error) -> Error {
     Error::new(ErrorKind::Unreachable, format!("{peer} has closed the connection"))
         .with_source(error)
 }

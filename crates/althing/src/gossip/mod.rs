@@ -95,7 +95,10 @@ impl Gossip {
     /// stops. A reader that falls behind gets the sum of the changes, and so is never wrong.
     pub fn watch(&self) -> BoxStream<'static, Event> {
         let mut before = Vec::new();
-        self.driver.lists().flat_map(move |list| stream::iter(advance(&mut before, list))).boxed()
+        self.driver
+            .member_lists()
+            .flat_map(move |list| stream::iter(events_since(&mut before, list)))
+            .boxed()
     }
 
     /// Sets each tag of this node to its value, or removes it for `None`. Others see all of these
@@ -108,7 +111,7 @@ impl Gossip {
         &self,
         changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
     ) -> Result<(), Error> {
-        self.driver.change_tags(&Vec::from_iter(changes)).map(drop).map_err(invalid)
+        self.driver.change_tags(&Vec::from_iter(changes)).map(drop).map_err(input_error)
     }
 
     /// Replaces the keys of this node, as a step of a rotation.
@@ -118,12 +121,12 @@ impl Gossip {
 
     /// Waits until the node has stopped by itself, because another one has its name.
     pub async fn failed(&self) -> Error {
-        self.driver.failure().await
+        self.driver.wait_for_failure().await
     }
 
     /// Tells the others that this node stops, within about one probe interval.
     pub async fn leave(mut self) {
-        self.driver.call(Node::leave);
+        self.driver.step_node(Node::leave);
         let _ = (&mut self.task).await;
     }
 }
@@ -141,10 +144,10 @@ impl fmt::Debug for Gossip {
 }
 
 /// Returns the events that lead from `before` to `list`, and stores `list` in `before`.
-fn advance(before: &mut Vec<Member>, list: Vec<Member>) -> Vec<Event> {
+fn events_since(before: &mut Vec<Member>, list: Vec<Member>) -> Vec<Event> {
     althing_gossip::events(&std::mem::replace(before, list), before)
 }
 
-fn invalid(error: Invalid) -> Error {
+fn input_error(error: Invalid) -> Error {
     Error::new(ErrorKind::Input, error.to_string())
 }

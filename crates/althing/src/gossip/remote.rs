@@ -7,8 +7,8 @@ use althing_core::codec::{DecodeError, Reader};
 use althing_macros::compile_once;
 use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 
-use super::link::{Link, Request, TIMEOUT, decode_all, within};
-use super::{Event, Keys, Member, Status, Tags, address, advance, invalid};
+use super::link::{Link, Request, TIMEOUT, decode_all, with_timeout};
+use super::{Event, Keys, Member, Status, Tags, address, events_since, input_error};
 use crate::{Error, ErrorKind};
 
 /// A node in another process.
@@ -22,7 +22,7 @@ pub struct Remote {
 impl Remote {
     /// Names the node at `HOST:PORT`. Of a name's addresses, the first that answers counts.
     pub fn new(address: impl Into<String>) -> Self {
-        Self { address: address.into(), keys: Keys::none(), timeout: TIMEOUT }
+        Self { address: address.into(), keys: Keys::well_known(), timeout: TIMEOUT }
     }
 
     /// Sets the keys, of which the node must have the first.
@@ -64,11 +64,11 @@ impl Remote {
         let (link, peer, first) = self.ask(&Request::Watch).await?;
         let silence = self.timeout + 2 * TIMEOUT;
         let later = stream::try_unfold(link, move |mut link| async move {
-            Ok(Some((within(silence, peer, link.receive(decode_members)).await?, link)))
+            Ok(Some((with_timeout(silence, peer, link.receive(decode_members)).await?, link)))
         });
 
         let mut before = Vec::new();
-        let events = move |list| stream::iter(advance(&mut before, list)).map(Ok);
+        let events = move |list| stream::iter(events_since(&mut before, list)).map(Ok);
         Ok(stream::iter([Ok::<_, Error>(first)]).chain(later).map_ok(events).try_flatten().boxed())
     }
 
@@ -82,7 +82,7 @@ impl Remote {
         changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
     ) -> Result<Member, Error> {
         let changes = Vec::from_iter(changes);
-        Tags::default().changed(changes.iter().copied()).map_err(invalid)?;
+        Tags::default().changed(changes.iter().copied()).map_err(input_error)?;
         let owned = changes.iter().map(|(key, value)| ((*key).into(), value.map(Into::into)));
         let request = Request::ChangeTags(owned.collect());
 
@@ -92,8 +92,11 @@ impl Remote {
             return Err(Error::new(ErrorKind::Input, message).with_hint("pass that node's address"));
         }
 
-        let (mut link, peer) =
-            self.first(peers, |peer| Link::call(peer, self.keys.clone(), &request)).await?;
+        let (mut link, peer) = self
+            .first_success(peers, |peer| {
+                Link::connect_and_request(peer, self.keys.clone(), &request)
+            })
+            .await?;
         let decode = |reader: &mut Reader<'_>| {
             if reader.bool()? {
                 Member::decode(reader).map(Ok)
@@ -102,7 +105,7 @@ impl Remote {
             }
         };
 
-        match within(self.timeout, peer, link.receive(decode)).await {
+        match with_timeout(self.timeout, peer, link.receive(decode)).await {
             Ok(answer) => answer.map_err(|reason| Error::new(ErrorKind::Input, reason)),
             Err(error) if error.kind() == ErrorKind::Denied => Err(error),
             Err(error) => Err(error.with_kind(ErrorKind::Unknown)),
@@ -111,23 +114,23 @@ impl Remote {
 
     async fn ask(&self, request: &Request) -> Result<(Link, SocketAddr, Vec<Member>), Error> {
         let ask = |peer| async move {
-            let mut link = Link::call(peer, self.keys.clone(), request).await?;
+            let mut link = Link::connect_and_request(peer, self.keys.clone(), request).await?;
             Ok((link.receive(decode_members).await?, link))
         };
         let ((members, link), peer) =
-            self.first(address::resolve(&self.address).await?, ask).await?;
+            self.first_success(address::resolve(&self.address).await?, ask).await?;
         Ok((link, peer, members))
     }
 
     /// Returns the first success, or else the first error.
-    async fn first<T, F: Future<Output = Result<T, Error>>>(
+    async fn first_success<T, F: Future<Output = Result<T, Error>>>(
         &self,
         peers: Vec<SocketAddr>,
         call: impl Fn(SocketAddr) -> F,
     ) -> Result<(T, SocketAddr), Error> {
         let mut first_error = None;
         for peer in peers {
-            match within(self.timeout, peer, call(peer)).await {
+            match with_timeout(self.timeout, peer, call(peer)).await {
                 Ok(value) => return Ok((value, peer)),
                 Err(error) => _ = first_error.get_or_insert(error),
             }

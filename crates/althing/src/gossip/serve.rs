@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Member;
 use super::driver::Driver;
-use super::link::{Link, Request, TIMEOUT, within};
+use super::link::{Link, Request, TIMEOUT, with_timeout};
 use crate::{Error, ErrorKind};
 
 /// Maximum number of connections that have shown no key yet. A further one ends the oldest.
@@ -23,7 +23,7 @@ const UNAUTHENTICATED_MAX: usize = 128;
 /// Maximum number of requests in progress, which are mostly watches.
 const REQUESTS_MAX: usize = 256;
 /// The least time between two lists for one watch, and between two failed accepts.
-const PAUSE: Duration = Duration::from_millis(50);
+const UPDATE_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn accept(driver: &Arc<Driver>, listener: TcpListener) -> Infallible {
     let mut unauthenticated = JoinSet::new();
@@ -38,10 +38,10 @@ pub(super) async fn accept(driver: &Arc<Driver>, listener: TcpListener) -> Infal
                     if oldest_first.len() >= UNAUTHENTICATED_MAX {
                         oldest_first.pop_front().inspect(|task| task.abort());
                     }
-                    let admission = unauthenticated.spawn_boxed(admit(driver.clone(), connection));
-                    oldest_first.push_back(admission);
+                    let authentication = authenticate(driver.clone(), connection);
+                    oldest_first.push_back(unauthenticated.spawn_boxed(authentication));
                 }
-                Err(_) => sleep(PAUSE).await,
+                Err(_) => sleep(UPDATE_PAUSE).await,
             },
             Some(admitted) = unauthenticated.join_next() => {
                 if let (Ok(Some(call)), ..REQUESTS_MAX) = (admitted, requests.len()) {
@@ -53,38 +53,44 @@ pub(super) async fn accept(driver: &Arc<Driver>, listener: TcpListener) -> Infal
     }
 }
 
-type Call = (Link, Request, SocketAddr);
+type AcceptedRequest = (Link, Request, SocketAddr);
 
-async fn admit(driver: Arc<Driver>, connection: (TcpStream, SocketAddr)) -> Option<Call> {
+async fn authenticate(
+    driver: Arc<Driver>,
+    connection: (TcpStream, SocketAddr),
+) -> Option<AcceptedRequest> {
     let peer = connection.1;
     let keys = driver.keys.lock().clone();
 
-    let answered = within(TIMEOUT, peer, Link::answer(connection, keys)).await;
+    let answered = with_timeout(TIMEOUT, peer, Link::accept_request(connection, keys)).await;
     if answered.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied) {
         driver.warn_of_unknown_peer(peer);
     }
     answered.ok().map(|(link, request)| (link, request, peer))
 }
 
-async fn answer(driver: Arc<Driver>, (mut link, request, peer): Call) -> Result<(), Error> {
+async fn answer(
+    driver: Arc<Driver>,
+    (mut link, request, peer): AcceptedRequest,
+) -> Result<(), Error> {
     match request {
         Request::Exchange => {
             let exchange = async {
-                let own = driver.call(|node, now| node.state(now));
+                let own = driver.step_node(|node, now| node.state(now));
                 link.send(|writer| own.encode(writer)).await?;
                 link.receive(State::decode).await
             };
-            let state = within(TIMEOUT, peer, exchange).await?;
-            driver.call(|node, now| node.merge(&state, now));
+            let state = with_timeout(TIMEOUT, peer, exchange).await?;
+            driver.step_node(|node, now| node.merge(&state, now));
             Ok(())
         }
         Request::Members => send_members(&mut link, peer, driver.members()).await,
         Request::Watch => {
-            let mut lists = driver.lists();
+            let mut lists = driver.member_lists();
             let quiet = |_| Some(driver.members());
             while let Some(list) = timeout(TIMEOUT, lists.next()).await.unwrap_or_else(quiet) {
                 send_members(&mut link, peer, list).await?;
-                sleep(PAUSE).await;
+                sleep(UPDATE_PAUSE).await;
             }
             Ok(())
         }
@@ -99,7 +105,7 @@ async fn answer(driver: Arc<Driver>, (mut link, request, peer): Call) -> Result<
                     Err(reason) => writer.bytes(reason.to_string().as_bytes()),
                 }
             });
-            within(TIMEOUT, peer, send).await
+            with_timeout(TIMEOUT, peer, send).await
         }
     }
 }
@@ -109,6 +115,10 @@ async fn send_members(link: &mut Link, peer: SocketAddr, list: Vec<Member>) -> R
     if list.is_empty() {
         return Err(Error::new(ErrorKind::Lost, "the node has stopped"));
     }
-    within(TIMEOUT, peer, link.send(|writer| list.iter().for_each(|member| member.encode(writer))))
-        .await
+    with_timeout(
+        TIMEOUT,
+        peer,
+        link.send(|writer| list.iter().for_each(|member| member.encode(writer))),
+    )
+    .await
 }

@@ -7,10 +7,10 @@ use crate::Error;
 use crate::cluster::Node;
 
 /// The number of unapplied entries from which a node is behind.
-const LAG_MAX: u64 = 1000;
+const LAG_ENTRIES_MAX: u64 = 1000;
 /// How long a node must lag. A single sample can be large because the nodes were asked at different
 /// moments.
-const LAG_TIME: Duration = Duration::from_secs(1);
+const LAG_TIME_BEFORE_FINDING: Duration = Duration::from_secs(1);
 
 pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let mut report = Report::default();
@@ -26,16 +26,16 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
 
     let mut commit = 0;
     for Node { id, name, report: answer, .. } in &status.nodes {
-        report.measure(Metric::NodeUp, &[("node", name)], answer.is_ok());
-        report.measure(Metric::NodeLeads, &[("node", name)], status.leader == Some(*id));
-        let down = health.memory.lasting(Problem::NodeDown, name.clone(), answer.is_err());
+        report.add_gauge(Metric::NodeUp, &[("node", name)], answer.is_ok());
+        report.add_gauge(Metric::NodeLeads, &[("node", name)], status.leader == Some(*id));
+        let down = health.memory.age_while(Problem::NodeDown, name.clone(), answer.is_err());
         let node = match answer {
             Ok(node) => node,
             Err(error) => {
                 report.findings.push(
                     Finding::new(Problem::NodeDown, name)
-                        .cause(error.message().to_owned())
-                        .age(down),
+                        .with_cause(error.message().to_owned())
+                        .with_age(down),
                 );
                 continue;
             }
@@ -45,16 +45,17 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
         if node.quota.is_some_and(|quota| node.bytes > quota / 5 * 4) {
             report.findings.push(Finding::new(Problem::LowSpace, name));
         }
-        match health.memory.lasting(Problem::NodeBehind, name.clone(), node.lag > LAG_MAX) {
-            Some(age) if age.duration() >= LAG_TIME => {
-                report
-                    .findings
-                    .push(Finding::new(Problem::NodeBehind, name).count(node.lag).age(age));
+        match health.memory.age_while(Problem::NodeBehind, name.clone(), node.lag > LAG_ENTRIES_MAX)
+        {
+            Some(age) if age.duration() >= LAG_TIME_BEFORE_FINDING => {
+                report.findings.push(
+                    Finding::new(Problem::NodeBehind, name).with_count(node.lag).with_age(age),
+                );
             }
             behind => report.is_provisional |= behind.is_some(),
         }
     }
 
-    report.measure(Metric::Commit, &[], commit);
+    report.add_gauge(Metric::Commit, &[], commit);
     Ok(report)
 }

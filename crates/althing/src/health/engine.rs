@@ -35,12 +35,12 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
         return Err(error);
     }
 
-    let ask = weaknesses(health, is_new);
+    let ask = recheck_weaknesses(health, is_new);
     for Weakness { word, found, remedy, is_grave } in
         &health.memory.weaknesses.get(String::new(), health.scope.thresholds.wait, ask).await?
     {
         let finding =
-            Finding::new(Problem::UnsafeSetting, word).cause(format!("{found} ({remedy})"));
+            Finding::new(Problem::UnsafeSetting, word).with_cause(format!("{found} ({remedy})"));
         report.findings.push(finding.notice_if(!is_grave || is_accepted(word, &accepted)));
     }
     Ok(report)
@@ -53,12 +53,12 @@ fn finding_of(obstruction: Obstruction, accepted: &str) -> Finding {
         Obstruction::ReadOnly(_) => blocked.notice_if(is_accepted("read-only", accepted)),
         _ => blocked,
     };
-    finding.cause(obstruction.into_cause())
+    finding.with_cause(obstruction.into_cause())
 }
 
 /// An open connection outlasts a changed setting, a revoked login and a server without room for
 /// another, so this connects as the next client would.
-async fn weaknesses(health: &Health, is_new: bool) -> Result<Vec<Weakness>, Error> {
+async fn recheck_weaknesses(health: &Health, is_new: bool) -> Result<Vec<Weakness>, Error> {
     let mut althing = health.althing().await?.clone();
     if !is_new
         && althing.guarantees().reach == Reach::Network

@@ -3,29 +3,37 @@
 //! A busy queue always has some, so their number alone says little. Failures by chance seldom
 //! repeat for one message, and are a small share of the attempts at their task.
 
-use super::queues::Group;
+use super::queues::SampledGroup;
 use super::{Age, Finding, Problem, Thresholds};
 use crate::queue::{Cause, Peeked};
 use crate::work::roster::{Entry, Recent};
 
 /// From this many failures of one message on, the cause is systematic.
-const STREAK: u32 = 5;
+const SYSTEMATIC_FAILURE_STREAK: u32 = 5;
 /// From this many failures on, a failure rate of one half is systematic.
-const SEVERAL: usize = 10;
-/// Like [`STREAK`], for a message whose last attempt has crashed.
-const CRASHES: u32 = 2;
+const FAILURES_MIN_FOR_RATE: usize = 10;
+/// Like [`SYSTEMATIC_FAILURE_STREAK`], for a message whose last attempt has crashed.
+const SYSTEMATIC_CRASH_STREAK: u32 = 2;
 
 /// A message, and how many of its attempts have failed.
-type Failed<'a> = (&'a Peeked, u32);
+type FailedMessage<'a> = (&'a Peeked, u32);
 
-pub(super) fn find(group: &Group<'_>, thresholds: &Thresholds) -> impl Iterator<Item = Finding> {
-    [failing(group, thresholds), unknown_tasks(group), postponed(group), dead(group)]
-        .into_iter()
-        .flatten()
+pub(super) fn findings(
+    group: &SampledGroup<'_>,
+    thresholds: &Thresholds,
+) -> impl Iterator<Item = Finding> {
+    [
+        find_failing(group, thresholds),
+        find_unknown_tasks(group),
+        find_postponed(group),
+        find_dead(group),
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// Says what a message that is behind its key waits for.
-pub(super) fn blocker(group: &Group<'_>, blocked: &Peeked) -> String {
+pub(super) fn describe_blocker(group: &SampledGroup<'_>, blocked: &Peeked) -> String {
     let key = &blocked.message.key;
     let mut text = format!(
         "they are behind an earlier message with the key `{}`",
@@ -37,25 +45,26 @@ pub(super) fn blocker(group: &Group<'_>, blocked: &Peeked) -> String {
     text
 }
 
-fn failing(group: &Group<'_>, thresholds: &Thresholds) -> Option<Finding> {
+fn find_failing(group: &SampledGroup<'_>, thresholds: &Thresholds) -> Option<Finding> {
     let waiting = group.delayed.iter().chain(&group.ready).map(|peeked| (peeked, peeked.attempts));
     let running = group.leased.iter().map(|peeked| (peeked, peeked.attempts.saturating_sub(1)));
     let failed = Vec::from_iter(waiting.chain(running).filter(|(_, failures)| *failures > 0));
 
     let mut causes = Cause::group(failed.iter().map(|failed| (Cause::of(failed.0), *failed)));
-    let is_systematic = |(cause, alike): &(Cause, Vec<Failed<'_>>)| {
+    let is_systematic = |(cause, alike): &(Cause, Vec<FailedMessage<'_>>)| {
         let repeated = alike.iter().filter(|(_, failures)| *failures > 1).count();
         let has_lasted = alike.len() as u64 > group.counts.done
-            || oldest(alike).is_some_and(|age| age.duration() >= thresholds.wait);
-        let is_stuck = |failed @ (_, failures): &Failed<'_>| {
-            *failures >= STREAK || *failures >= CRASHES && has_crashed(group, failed)
+            || age_of_failures(alike).is_some_and(|age| age.duration() >= thresholds.wait);
+        let is_stuck = |failed @ (_, failures): &FailedMessage<'_>| {
+            *failures >= SYSTEMATIC_FAILURE_STREAK
+                || *failures >= SYSTEMATIC_CRASH_STREAK && has_crashed(group, failed)
         };
         alike.iter().any(is_stuck)
-            || repeated >= SEVERAL && 2 * repeated >= alike.len()
+            || repeated >= FAILURES_MIN_FOR_RATE && 2 * repeated >= alike.len()
             || match worker_reports(group, cause.task.as_deref()) {
                 WorkerReports::Fails(_) => true,
                 WorkerReports::Works => false,
-                WorkerReports::None => alike.len() >= SEVERAL && has_lasted,
+                WorkerReports::None => alike.len() >= FAILURES_MIN_FOR_RATE && has_lasted,
             }
     };
 
@@ -65,20 +74,23 @@ fn failing(group: &Group<'_>, thresholds: &Thresholds) -> Option<Finding> {
     let (task, mut finding) = match example {
         Some((cause, _)) => (
             cause.task.clone(),
-            finding.count(failed.len()).commonest(&causes).age(oldest(&failed)),
+            finding
+                .with_count(failed.len())
+                .with_commonest_cause(&causes)
+                .with_age(age_of_failures(&failed)),
         ),
         // A retry that is due waits behind the whole backlog.
         None if group.counts.ready > group.ready.len() as u64 => {
             let fails = |recent: &&Recent| {
                 matches!(worker_reports(group, recent.task.as_deref()), WorkerReports::Fails(_))
             };
-            let worst = recent(group)
+            let worst = recent_outcomes(group)
                 .map(|(_, recent)| recent)
                 .filter(|recent| recent.failed > 0)
                 .filter(fails)
                 .max_by_key(|recent| recent.failed)?;
             let cause = Cause::new(worst.task.clone(), worst.reason.as_ref()?);
-            (worst.task.clone(), finding.count(worst.failed).cause(cause.to_string()))
+            (worst.task.clone(), finding.with_count(worst.failed).with_cause(cause.to_string()))
         }
         None => return None,
     };
@@ -100,22 +112,22 @@ enum WorkerReports {
     None,
 }
 
-fn worker_reports(group: &Group<'_>, task: Option<&str>) -> WorkerReports {
+fn worker_reports(group: &SampledGroup<'_>, task: Option<&str>) -> WorkerReports {
     let is_of_task = |recent: &Recent| recent.task.is_none() || recent.task.as_deref() == task;
-    let all = Vec::from_iter(recent(group).filter(|(_, recent)| is_of_task(recent)));
+    let all = Vec::from_iter(recent_outcomes(group).filter(|(_, recent)| is_of_task(recent)));
     let sum = |count: fn(&Recent) -> u32| {
         all.iter().map(|(_, recent)| count(recent) as usize).sum::<usize>()
     };
 
     let works = |recent: &Recent| recent.done > recent.failed && recent.streak == 0;
     let fails = |recent: &Recent| {
-        recent.streak as usize >= SEVERAL
-            || recent.failed as usize >= SEVERAL && recent.failed >= recent.done
+        recent.streak as usize >= FAILURES_MIN_FOR_RATE
+            || recent.failed as usize >= FAILURES_MIN_FOR_RATE && recent.failed >= recent.done
     };
 
     if let Some((worker, _)) = all.iter().find(|(_, recent)| fails(recent)) {
         WorkerReports::Fails(all.iter().any(|(_, recent)| works(recent)).then(|| worker.name()))
-    } else if sum(|recent| recent.streak) >= SEVERAL
+    } else if sum(|recent| recent.streak) >= FAILURES_MIN_FOR_RATE
         && 2 * sum(|recent| recent.streak.min(1)) > all.len()
     {
         WorkerReports::Fails(None)
@@ -126,7 +138,9 @@ fn worker_reports(group: &Group<'_>, task: Option<&str>) -> WorkerReports {
     }
 }
 
-fn recent<'a>(group: &'a Group<'_>) -> impl Iterator<Item = (&'a Entry, &'a Recent)> {
+fn recent_outcomes<'a>(
+    group: &'a SampledGroup<'_>,
+) -> impl Iterator<Item = (&'a Entry, &'a Recent)> {
     let name = group.name.to_string();
     let of_worker = |worker: &'a Entry| {
         worker.sources.iter().flat_map(|source| &source.recent).map(move |recent| (worker, recent))
@@ -142,7 +156,7 @@ fn recent<'a>(group: &'a Group<'_>) -> impl Iterator<Item = (&'a Entry, &'a Rece
 
 /// Returns whether the last failure of a message was a crash. A crash records no error. Neither
 /// does a worker of an old release, but that one delays the retry.
-fn has_crashed(group: &Group<'_>, &(peeked, failures): &Failed<'_>) -> bool {
+fn has_crashed(group: &SampledGroup<'_>, &(peeked, failures): &FailedMessage<'_>) -> bool {
     peeked.attempt.as_ref().is_none_or(|record| {
         record.number < failures || record.number == failures && record.error.is_none()
     }) && !group.delayed.contains(peeked)
@@ -150,13 +164,13 @@ fn has_crashed(group: &Group<'_>, &(peeked, failures): &Failed<'_>) -> bool {
 
 /// Returns a lower bound for the age of the failures. Only the last attempt of each message has a
 /// record.
-fn oldest(failed: &[Failed<'_>]) -> Option<Age> {
+fn age_of_failures(failed: &[FailedMessage<'_>]) -> Option<Age> {
     let start =
         failed.iter().filter_map(|(peeked, _)| Some(peeked.attempt.as_ref()?.start)).min()?;
     Some(Age::AtLeast(Age::since(start).duration()))
 }
 
-fn unknown_tasks(group: &Group<'_>) -> Option<Finding> {
+fn find_unknown_tasks(group: &SampledGroup<'_>) -> Option<Finding> {
     let postponed =
         group.delayed.iter().chain(&group.ready).filter(|peeked| peeked.attempt.is_some());
     let causes = postponed.map(|peeked| (Cause::of(peeked), peeked));
@@ -166,29 +180,31 @@ fn unknown_tasks(group: &Group<'_>) -> Option<Finding> {
     Some(
         group
             .finding(Problem::UnknownTask, Some(alike[0]))
-            .count(count)
-            .cause(cause.headline.clone()),
+            .with_count(count)
+            .with_cause(cause.headline.clone()),
     )
 }
 
-fn postponed(group: &Group<'_>) -> Option<Finding> {
+fn find_postponed(group: &SampledGroup<'_>) -> Option<Finding> {
     let postponed = group.delayed.iter().filter(|peeked| {
         peeked.attempt.as_ref().is_some_and(|record| record.number > peeked.attempts)
     });
     let causes = postponed.map(|peeked| (Cause::of(peeked), peeked));
     let causes = Cause::group(causes.filter(|(cause, _)| !cause.is_unknown_task()));
-    let (cause, alike) = causes.first().filter(|(_, alike)| alike.len() >= SEVERAL)?;
+    let (cause, alike) =
+        causes.first().filter(|(_, alike)| alike.len() >= FAILURES_MIN_FOR_RATE)?;
     Some(
         group
             .finding(Problem::Postponed, Some(alike[0]))
-            .count(alike.len())
-            .cause(cause.to_string()),
+            .with_count(alike.len())
+            .with_cause(cause.to_string()),
     )
 }
 
-fn dead(group: &Group<'_>) -> Option<Finding> {
+fn find_dead(group: &SampledGroup<'_>) -> Option<Finding> {
     let causes = Cause::group(group.dead.iter().map(|peeked| (Cause::of(peeked), peeked)));
     let finding = group.finding(Problem::DeadMessages, causes.first().map(|(_, alike)| alike[0]));
     let age = group.dead.iter().filter_map(|peeked| peeked.time).min().map(Age::since);
-    (group.counts.dead > 0).then(|| finding.count(group.counts.dead).commonest(&causes).age(age))
+    (group.counts.dead > 0)
+        .then(|| finding.with_count(group.counts.dead).with_commonest_cause(&causes).with_age(age))
 }

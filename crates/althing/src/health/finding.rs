@@ -92,23 +92,23 @@ impl Finding {
         cause.extend(
             error.next_step().and_then(|hint| hint.lines().next()).map(|line| format!(" ({line})")),
         );
-        Self { part, ..Self::new(Problem::Unreadable, name).cause(cause) }
+        Self { part, ..Self::new(Problem::Unreadable, name).with_cause(cause) }
     }
 
     pub(super) fn incomplete(part: Part, count: usize) -> Self {
-        Self { part, ..Self::new(Problem::Incomplete, part.word()).count(count) }
+        Self { part, ..Self::new(Problem::Incomplete, part.word()).with_count(count) }
     }
 
-    pub(super) fn count(self, count: impl TryInto<u64>) -> Self {
+    pub(super) fn with_count(self, count: impl TryInto<u64>) -> Self {
         Self { count: count.try_into().unwrap_or(u64::MAX), ..self }
     }
 
-    pub(super) fn cause(self, cause: impl Into<Option<String>>) -> Self {
+    pub(super) fn with_cause(self, cause: impl Into<Option<String>>) -> Self {
         Self { cause: cause.into(), ..self }
     }
 
     /// Names the largest of these groups, and its share if there are others.
-    pub(super) fn commonest<T>(self, groups: &[(Cause, Vec<T>)]) -> Self {
+    pub(super) fn with_commonest_cause<T>(self, groups: &[(Cause, Vec<T>)]) -> Self {
         let read: usize = groups.iter().map(|(_, items)| items.len()).sum();
         let Some((cause, items)) = groups.first() else { return self };
 
@@ -117,10 +117,10 @@ impl Finding {
             count if count < read => format!(" ({count} of {read})"),
             _ => String::new(),
         };
-        self.cause(format!("{cause}{share}"))
+        self.with_cause(format!("{cause}{share}"))
     }
 
-    pub(super) fn age(self, age: impl Into<Option<Age>>) -> Self {
+    pub(super) fn with_age(self, age: impl Into<Option<Age>>) -> Self {
         Self { age: age.into(), ..self }
     }
 

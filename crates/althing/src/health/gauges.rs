@@ -107,7 +107,7 @@ impl Report {
         text
     }
 
-    pub(super) fn measure(
+    pub(super) fn add_gauge(
         &mut self,
         metric: Metric,
         labels: &[(&'static str, &str)],
@@ -121,7 +121,7 @@ impl Report {
         let mut report = Self::default();
         for severity in [Severity::Critical, Severity::Warning, Severity::Notice] {
             let count = self.findings.iter().filter(|finding| finding.severity == severity).count();
-            report.measure(Metric::Findings, &[("severity", severity.word())], count);
+            report.add_gauge(Metric::Findings, &[("severity", severity.word())], count);
         }
 
         // Each short wait for a lock would be a new series.
@@ -131,7 +131,7 @@ impl Report {
                 ("severity", finding.severity.word()),
                 ("name", &finding.name),
             ];
-            report.measure(Metric::Finding, &labels, finding.count);
+            report.add_gauge(Metric::Finding, &labels, finding.count);
         }
         report.gauges
     }

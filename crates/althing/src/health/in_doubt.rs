@@ -28,7 +28,10 @@ impl Health {
 
         let with_age = |prepared: Prepared| {
             // MySQL reports no age.
-            let seen = || self.memory.seen(Problem::InDoubt, format!("{name} {}", prepared.name()));
+            let seen = || {
+                self.memory
+                    .time_since_first_seen(Problem::InDoubt, format!("{name} {}", prepared.name()))
+            };
             let age = prepared.age.map_or_else(seen, Age::Exactly);
             (prepared, age)
         };
@@ -59,13 +62,16 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
             }
         };
 
-        report.measure(Metric::Prepared, &[("database", name)], prepared.len());
+        report.add_gauge(Metric::Prepared, &[("database", name)], prepared.len());
         let overdue =
             prepared.partition_point(|(_, age)| age.duration() >= scope.thresholds.short_wait());
         match prepared.first() {
             Some((oldest, age)) if overdue > 0 => {
-                let finding = Finding::new(Problem::InDoubt, name).count(overdue).age(*age);
-                report.findings.push(finding.cause(format!("the oldest is {}", oldest.name())));
+                let finding =
+                    Finding::new(Problem::InDoubt, name).with_count(overdue).with_age(*age);
+                report
+                    .findings
+                    .push(finding.with_cause(format!("the oldest is {}", oldest.name())));
             }
             oldest => report.is_provisional |= matches!(oldest, Some((_, Age::AtLeast(_)))),
         }

@@ -12,11 +12,11 @@ use crate::queue::Cause;
 use crate::work::roster;
 use crate::{Error, Page};
 
-const CHECKED_MAX: usize = 200;
+const CHECKED_JOBS_MAX: usize = 200;
 /// The number of failed tasks whose reasons are compared.
-const FAILURES_MAX: usize = 200;
+const COMPARED_FAILURES_MAX: usize = 200;
 /// The time without progress from which a job with open tasks has no worker.
-const STALL: Duration = Duration::from_secs(3);
+const STALL_TIME: Duration = Duration::from_secs(3);
 
 impl Health {
     /// Returns why no task of a job runs. It is a notice if that needs nobody yet.
@@ -32,7 +32,7 @@ impl Health {
             let earlier = self.althing().await?.jobs::<Value, Value>(name).status().await?;
             if !earlier.as_ref().is_some_and(Status::has_succeeded) {
                 let finding = Finding::new(Problem::JobBlocked, &job.name)
-                    .cause(format!("it comes after `{name}`"));
+                    .with_cause(format!("it comes after `{name}`"));
                 return Ok(Some(
                     finding.notice_if(earlier.is_some_and(|status| !status.phase.has_stopped())),
                 ));
@@ -41,20 +41,21 @@ impl Health {
 
         let progress = format!("{} {} {}", job.id, job.done, job.failed);
         let idle =
-            self.memory.lasting(Problem::JobStalled, progress, job.open > 0 && job.running == 0);
+            self.memory.age_while(Problem::JobStalled, progress, job.open > 0 && job.running == 0);
         if idle.is_some() && waits_for_a_slot(self, job).await? {
             return Ok(None);
         }
 
-        let finding = Finding::new(Problem::JobStalled, &job.name).count(job.open);
-        Ok(idle.map(|age| finding.age(age).notice_if(age.duration() < STALL)))
+        let finding = Finding::new(Problem::JobStalled, &job.name).with_count(job.open);
+        Ok(idle.map(|age| finding.with_age(age).notice_if(age.duration() < STALL_TIME)))
     }
 }
 
 pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let mut report = Report::default();
-    let mut names = health.althing().await?.list_jobs_page(&Page::new("", CHECKED_MAX + 1)).await?;
-    report.limit(Part::Jobs, &mut names, CHECKED_MAX);
+    let mut names =
+        health.althing().await?.list_jobs_page(&Page::new("", CHECKED_JOBS_MAX + 1)).await?;
+    report.truncate_with_notice(Part::Jobs, &mut names, CHECKED_JOBS_MAX);
     for found in all(names.iter().map(|(name, _)| check_one(health, name)).collect()).await? {
         report.extend(found);
     }
@@ -67,7 +68,7 @@ async fn check_one(health: &Health, name: &str) -> Result<Report, Error> {
     let Some(status) = job.status().await? else { return Ok(report) };
     let Status { phase, open, running, done, failed, .. } = status;
 
-    report.measure(
+    report.add_gauge(
         Metric::Jobs,
         &[("state", if phase.has_stopped() { "ended" } else { "running" })],
         1,
@@ -76,13 +77,13 @@ async fn check_one(health: &Health, name: &str) -> Result<Report, Error> {
         for (state, count) in
             [("open", open), ("running", running), ("done", done), ("failed", failed)]
         {
-            report.measure(Metric::JobTasks, &[("name", name), ("state", state)], count);
+            report.add_gauge(Metric::JobTasks, &[("name", name), ("state", state)], count);
         }
     }
 
     if failed > 0 && phase != Phase::Cancelled {
         let read = async {
-            let tasks = job.failed().take(FAILURES_MAX.min(failed as usize));
+            let tasks = job.failed().take(COMPARED_FAILURES_MAX.min(failed as usize));
             let causes =
                 tasks.map_ok(|task| (Cause::new(None, &task.failure.unwrap_or_default()), ()));
             Ok(Cause::group(causes.try_collect::<Vec<_>>().await?))
@@ -93,11 +94,15 @@ async fn check_one(health: &Health, name: &str) -> Result<Report, Error> {
             .get(format!("{} {failed}", status.id), health.scope.thresholds.short_wait(), read)
             .await?;
         let problem = if phase == Phase::Halted { Problem::JobHalted } else { Problem::JobFailed };
-        report.findings.push(Finding::new(problem, name).count(failed).commonest(&causes));
+        report
+            .findings
+            .push(Finding::new(problem, name).with_count(failed).with_commonest_cause(&causes));
     }
 
     if status.missing() > 0 {
-        report.findings.push(Finding::new(Problem::MissingResults, name).count(status.missing()));
+        report
+            .findings
+            .push(Finding::new(Problem::MissingResults, name).with_count(status.missing()));
     }
 
     match health.obstacle_of(&status).await? {

@@ -4,12 +4,15 @@ use super::{Age, Finding, Health, Metric, Part, Problem, Report, all};
 use crate::kv::is_reserved;
 use crate::{Error, Kind, Member, Resource};
 
-const CHECKED_MAX: usize = 200;
+const CHECKED_LOCKS_MAX: usize = 200;
 
 impl Health {
     /// Returns for how long a member has held or waited.
     pub fn age_of(&self, resource: &Resource, member: &Member) -> Age {
-        let seen = || self.memory.seen(Problem::LongWait, format!("{resource} {}", member.token));
+        let seen = || {
+            self.memory
+                .time_since_first_seen(Problem::LongWait, format!("{resource} {}", member.token))
+        };
         member.age.map_or_else(seen, Age::Exactly)
     }
 
@@ -24,18 +27,18 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let mut report = Report::default();
     let mut resources = Vec::from_iter(health.althing().await?.count_members().await?);
     resources.retain(|(resource, _)| !is_reserved(resource.name()));
-    report.measure(Metric::Locks, &[("state", "all")], resources.len());
+    report.add_gauge(Metric::Locks, &[("state", "all")], resources.len());
     resources.retain(|(resource, count)| Health::may_be_stuck(resource.kind(), *count));
 
-    let unread = resources.len().saturating_sub(CHECKED_MAX);
-    report.limit(Part::Locks, &mut resources, CHECKED_MAX);
+    let unread = resources.len().saturating_sub(CHECKED_LOCKS_MAX);
+    report.truncate_with_notice(Part::Locks, &mut resources, CHECKED_LOCKS_MAX);
     let waits =
         all(resources.iter().map(|(resource, _)| find_wait(health, resource)).collect()).await?;
     let waits = Vec::from_iter(waits.into_iter().flatten());
 
     let longest = waits.iter().filter_map(|wait| wait.age).map(Age::duration).max();
-    report.measure(Metric::Locks, &[("state", "contended")], waits.len() + unread);
-    report.measure(Metric::LongestWait, &[], longest.unwrap_or_default().as_secs());
+    report.add_gauge(Metric::Locks, &[("state", "contended")], waits.len() + unread);
+    report.add_gauge(Metric::LongestWait, &[], longest.unwrap_or_default().as_secs());
     report.findings.extend(waits);
     Ok(report)
 }
@@ -52,8 +55,9 @@ async fn find_wait(health: &Health, resource: &Resource) -> Result<Option<Findin
         None => "the other parties have not arrived".to_owned(),
     };
 
-    let finding =
-        Finding::new(Problem::LongWait, resource.name()).count(waiters.len()).cause(cause);
+    let finding = Finding::new(Problem::LongWait, resource.name())
+        .with_count(waiters.len())
+        .with_cause(cause);
     let is_short = age.duration() < health.scope.thresholds.wait;
-    Ok(Some(Finding { kind: Some(resource.kind()), ..finding.age(age).notice_if(is_short) }))
+    Ok(Some(Finding { kind: Some(resource.kind()), ..finding.with_age(age).notice_if(is_short) }))
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use althing_engine_api::sync::Mutex;
 
-use super::outbox::Relays;
+use super::outbox::RelayReports;
 use super::sagas::Saga;
 use super::{Age, Problem};
 use crate::Error;
@@ -15,15 +15,15 @@ use crate::queue::Cause;
 use crate::services::Census;
 
 /// After a longer pause between two checks, the ages start again from zero.
-const GAP_MAX: Duration = Duration::from_secs(150);
+const GAP_BETWEEN_CHECKS_MAX: Duration = Duration::from_secs(150);
 
 #[derive(Default)]
-pub(super) struct Memory {
+pub(super) struct PastChecks {
     sightings: Mutex<HashMap<(Problem, String), Sighting>>,
     pub(super) sagas: Mutex<Option<Arc<Census<Saga>>>>,
     pub(super) job_failures: Cache<Vec<(Cause, Vec<()>)>>,
     pub(super) weaknesses: Cache<Vec<Weakness>>,
-    pub(super) relays: Cache<Relays>,
+    pub(super) relays: Cache<RelayReports>,
 }
 
 struct Sighting {
@@ -31,27 +31,27 @@ struct Sighting {
     last: Instant,
 }
 
-impl Memory {
+impl PastChecks {
     /// Returns for how long every check has found this problem, if it `holds` now.
-    pub(super) fn lasting(&self, problem: Problem, name: String, holds: bool) -> Option<Age> {
+    pub(super) fn age_while(&self, problem: Problem, name: String, holds: bool) -> Option<Age> {
         if holds {
-            return Some(self.seen(problem, name));
+            return Some(self.time_since_first_seen(problem, name));
         }
         self.sightings.lock().remove(&(problem, name));
         None
     }
 
-    /// Like [`Self::lasting`], for a name that never returns once it is gone.
-    pub(super) fn seen(&self, problem: Problem, name: String) -> Age {
+    /// Like [`Self::age_while`], for a name that never returns once it is gone.
+    pub(super) fn time_since_first_seen(&self, problem: Problem, name: String) -> Age {
         let mut sightings = self.sightings.lock();
         let now = Instant::now();
         if sightings.len() == sightings.capacity() {
-            sightings.retain(|_, sighting| now - sighting.last <= GAP_MAX);
+            sightings.retain(|_, sighting| now - sighting.last <= GAP_BETWEEN_CHECKS_MAX);
         }
 
         let sighting =
             sightings.entry((problem, name)).or_insert(Sighting { first: now, last: now });
-        if now - std::mem::replace(&mut sighting.last, now) > GAP_MAX {
+        if now - std::mem::replace(&mut sighting.last, now) > GAP_BETWEEN_CHECKS_MAX {
             sighting.first = now;
         }
         Age::AtLeast(now - sighting.first)

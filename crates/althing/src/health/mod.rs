@@ -44,7 +44,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 pub use self::finding::{Age, Finding, Severity};
 pub use self::gauges::{Gauge, Metric};
-use self::memory::Memory;
+use self::memory::PastChecks;
 pub use self::problem::{Part, Problem};
 pub use self::scope::{Scope, Thresholds};
 use crate::cluster::Cluster;
@@ -55,9 +55,10 @@ use crate::{Althing, Error, ErrorKind};
 
 /// How long a report repeats a check that one reading cannot decide, and the pause between
 /// readings.
-const OBSERVATION: (Duration, Duration) = (Duration::from_secs(15), Duration::from_millis(250));
+const OBSERVATION_TIME_AND_PAUSE: (Duration, Duration) =
+    (Duration::from_secs(15), Duration::from_millis(250));
 /// The number of requests that one check sends at a time.
-const REQUESTS_MAX: usize = 8;
+const CONCURRENT_REQUESTS_MAX: usize = 8;
 
 /// Checks one engine. It connects on first use, so it also starts during an outage.
 pub struct Health {
@@ -67,7 +68,7 @@ pub struct Health {
     cluster: Result<Cluster, Error>,
     outbox: Option<Outbox>,
     databases: Vec<OnceCell<AnyDatabase>>,
-    memory: Memory,
+    memory: PastChecks,
 }
 
 /// The state of some parts.
@@ -103,7 +104,7 @@ impl Health {
             cluster: Cluster::open(scope.engine.clone()),
             outbox,
             databases: scope.databases.iter().map(|_| OnceCell::new()).collect(),
-            memory: Memory::default(),
+            memory: PastChecks::default(),
             scope,
         })
     }
@@ -111,12 +112,12 @@ impl Health {
     /// Checks all parts. Where the engine records no age, it watches for up to 15 seconds.
     #[compile_once]
     pub async fn report(&self) -> Report {
-        let end = Instant::now() + OBSERVATION.0;
+        let end = Instant::now() + OBSERVATION_TIME_AND_PAUSE.0;
         let observe = |part| async move {
             loop {
                 match self.check(part).await {
                     Ok(found) if found.is_provisional && Instant::now() < end => {
-                        sleep(OBSERVATION.1).await
+                        sleep(OBSERVATION_TIME_AND_PAUSE.1).await
                     }
                     result => return (part, result),
                 }
@@ -126,7 +127,7 @@ impl Health {
         let mut report = Report::join(join_all(Part::ALL.iter().copied().map(observe)).await);
         if report.is_healthy() && report.is_unused() {
             let cause = "it has no queue, job, schedule, lock or saga; is the URL right?";
-            report.findings.push(Finding::new(Problem::Unused, "").cause(cause.to_owned()));
+            report.findings.push(Finding::new(Problem::Unused, "").with_cause(cause.to_owned()));
         }
         report
     }
@@ -256,7 +257,7 @@ impl Report {
     }
 
     /// Keeps the first `limit` items, and says so if there are more.
-    fn limit<T>(&mut self, part: Part, items: &mut Vec<T>, limit: usize) {
+    fn truncate_with_notice<T>(&mut self, part: Part, items: &mut Vec<T>, limit: usize) {
         if items.len() > limit {
             self.findings.push(Finding::incomplete(part, limit));
             items.truncate(limit);
@@ -282,5 +283,5 @@ pub async fn within<T>(
 pub async fn all<T>(
     requests: Vec<impl Future<Output = Result<T, Error>>>,
 ) -> Result<Vec<T>, Error> {
-    stream::iter(requests).buffered(REQUESTS_MAX).try_collect().await
+    stream::iter(requests).buffered(CONCURRENT_REQUESTS_MAX).try_collect().await
 }

@@ -9,7 +9,7 @@ use crate::Error;
 use crate::outbox::Backlog;
 
 /// What the relays say of each queue, or `None` if none runs.
-pub(super) type Relays = Option<BTreeMap<String, String>>;
+pub(super) type RelayReports = Option<BTreeMap<String, String>>;
 
 impl Health {
     /// Returns the finding for rows that a relay should have sent.
@@ -31,9 +31,9 @@ impl Health {
         };
         Some(
             Finding::new(Problem::RelayStalled, &backlog.queue)
-                .count(backlog.pending)
-                .cause(cause)
-                .age(Age::Exactly(age)),
+                .with_count(backlog.pending)
+                .with_cause(cause)
+                .with_age(Age::Exactly(age)),
         )
     }
 }
@@ -44,9 +44,9 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let sum = |count: fn(&Backlog) -> u64| backlogs.iter().map(count).sum::<u64>();
     let oldest = backlogs.iter().filter_map(|backlog| backlog.oldest).max().unwrap_or_default();
 
-    report.measure(Metric::OutboxRows, &[("state", "pending")], sum(|backlog| backlog.pending));
-    report.measure(Metric::OutboxRows, &[("state", "refused")], sum(|backlog| backlog.refused));
-    report.measure(Metric::OldestRow, &[], oldest.as_secs());
+    report.add_gauge(Metric::OutboxRows, &[("state", "pending")], sum(|backlog| backlog.pending));
+    report.add_gauge(Metric::OutboxRows, &[("state", "refused")], sum(|backlog| backlog.refused));
+    report.add_gauge(Metric::OldestRow, &[], oldest.as_secs());
 
     for backlog in &backlogs {
         if backlog.refused > 0 {
@@ -57,8 +57,8 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
                 .map(|(reason, _)| reason.clone());
             report.findings.push(
                 Finding::new(Problem::RefusedRows, &backlog.queue)
-                    .count(backlog.refused)
-                    .cause(cause),
+                    .with_count(backlog.refused)
+                    .with_cause(cause),
             );
         }
         report.findings.extend(health.stalled(backlog).await);

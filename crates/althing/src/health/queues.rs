@@ -12,14 +12,14 @@ use crate::services::TURNS_QUEUE;
 use crate::work::roster::{self, Entry};
 use crate::{Error, ErrorKind, Queue};
 
-const CHECKED_MAX: usize = 1000;
+const CHECKED_GROUPS_MAX: usize = 1000;
 /// The number of messages that one check reads in all groups together.
-const SAMPLED_MAX: usize = 3000;
+const SAMPLED_MESSAGES_MAX: usize = 3000;
 /// The least and the most that it reads of one state of one group.
-const SAMPLE: (usize, usize) = (20, 1000);
+const SAMPLE_SIZE_RANGE: (usize, usize) = (20, 1000);
 
 /// One group, with the first messages in each state.
-pub(super) struct Group<'a> {
+pub(super) struct SampledGroup<'a> {
     pub(super) name: &'a GroupName,
     queue: Queue,
     control: Control,
@@ -70,8 +70,8 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     names.extend(health.scope.queues.iter().cloned());
     names.sort();
     names.dedup();
-    report.measure(Metric::Queues, &[], names.len());
-    report.limit(Part::Queues, &mut names, CHECKED_MAX);
+    report.add_gauge(Metric::Queues, &[], names.len());
+    report.truncate_with_notice(Part::Queues, &mut names, CHECKED_GROUPS_MAX);
 
     let workers = match roster::list(health.althing().await?).await {
         Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::Denied) => None,
@@ -79,7 +79,7 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     };
     let workers = workers.as_deref();
 
-    let read = |name| async move { Ok((name, Group::read(health, name, workers).await)) };
+    let read = |name| async move { Ok((name, SampledGroup::read(health, name, workers).await)) };
     let mut groups = Vec::new();
     for (name, group) in all(names.iter().map(read).collect()).await? {
         match group {
@@ -95,14 +95,14 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
 
     if groups.iter().any(|group| !group.can_peek) {
         let cause = "a broker shows no failures, workers or free space; scrape the workers";
-        report.findings.push(Finding::new(Problem::Unchecked, "").cause(cause.to_owned()));
+        report.findings.push(Finding::new(Problem::Unchecked, "").with_cause(cause.to_owned()));
     }
 
     let counts = groups
         .iter()
         .flat_map(|group| [group.counts.delayed, group.counts.leased, group.counts.dead]);
-    let large = counts.filter(|count| *count > SAMPLE.0 as u64).count().max(1);
-    let size = (SAMPLED_MAX / large).clamp(SAMPLE.0, SAMPLE.1);
+    let large = counts.filter(|count| *count > SAMPLE_SIZE_RANGE.0 as u64).count().max(1);
+    let size = (SAMPLED_MESSAGES_MAX / large).clamp(SAMPLE_SIZE_RANGE.0, SAMPLE_SIZE_RANGE.1);
 
     for found in all(groups.into_iter().map(|group| group.judge(health, size)).collect()).await? {
         report.extend(found);
@@ -110,7 +110,7 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     Ok(report)
 }
 
-impl<'a> Group<'a> {
+impl<'a> SampledGroup<'a> {
     pub(super) fn finding(&self, problem: Problem, example: Option<&Peeked>) -> Finding {
         let message =
             example.and_then(|peeked| Some((self.name.clone(), peeked.message.id.clone()?)));
@@ -145,19 +145,20 @@ impl<'a> Group<'a> {
     }
 
     async fn judge(mut self, health: &Health, size: usize) -> Result<Report, Error> {
-        self.ready = self.sample(Stage::Ready, self.counts.ready, SAMPLE.0).await?;
+        self.ready = self.sample(Stage::Ready, self.counts.ready, SAMPLE_SIZE_RANGE.0).await?;
         self.leased = self.sample(Stage::Leased, self.counts.leased, size).await?;
-        self.delayed = self.sample(Stage::Delayed, self.counts.delayed, 5 * SAMPLE.0).await?;
+        self.delayed =
+            self.sample(Stage::Delayed, self.counts.delayed, 5 * SAMPLE_SIZE_RANGE.0).await?;
         if self.can_peek && self.counts.delayed > self.delayed.len() as u64 {
             self.delayed.retain(|peeked| peeked.attempts == 0);
             self.delayed.extend(self.queue.sample_retries(size).await?);
         }
         self.dead = self.sample(Stage::Dead, self.counts.dead, size).await?;
 
-        let mut report = self.measure();
-        report.findings.extend(failures::find(&self, &health.scope.thresholds));
+        let mut report = self.gauges();
+        report.findings.extend(failures::findings(&self, &health.scope.thresholds));
         report.findings.extend(self.long_attempts(health));
-        report.findings.extend(self.backlog(health));
+        report.findings.extend(self.find_backlog(health));
         Ok(report)
     }
 
@@ -178,16 +179,16 @@ impl<'a> Group<'a> {
         Ok(sample)
     }
 
-    fn measure(&self) -> Report {
+    fn gauges(&self) -> Report {
         let Counts { sent, done, ready, leased, delayed, dead, oldest, .. } = self.counts;
         let mut report = Report::default();
         let labels @ [queue, group] = [("queue", self.name.queue()), ("group", self.name.group())];
 
         for (stage, count) in Stage::ALL.into_iter().zip([ready, delayed, leased, dead]) {
-            report.measure(Metric::Messages, &[queue, group, ("state", stage.name())], count);
+            report.add_gauge(Metric::Messages, &[queue, group, ("state", stage.name())], count);
         }
 
-        let longest = self.running().map(|(.., age)| age).max().unwrap_or_default();
+        let longest = self.running_attempts().map(|(.., age)| age).max().unwrap_or_default();
         for (metric, value) in [
             (
                 Metric::OldestReady,
@@ -198,12 +199,12 @@ impl<'a> Group<'a> {
             (Metric::Workers, self.workers.as_ref().map(|workers| workers.len() as u64)),
             (Metric::LongestAttempt, self.can_peek.then_some(longest.as_secs())),
         ] {
-            value.into_iter().for_each(|figure| report.measure(metric, &labels, figure));
+            value.into_iter().for_each(|figure| report.add_gauge(metric, &labels, figure));
         }
         report
     }
 
-    fn running(&self) -> impl Iterator<Item = (&Peeked, &AttemptRecord, Duration)> {
+    fn running_attempts(&self) -> impl Iterator<Item = (&Peeked, &AttemptRecord, Duration)> {
         let running =
             self.leased.iter().filter_map(|peeked| Some((peeked, peeked.running_attempt()?)));
         running.map(|(peeked, record)| (peeked, record, Age::since(record.start).duration()))
@@ -212,31 +213,33 @@ impl<'a> Group<'a> {
     fn long_attempts(&self, health: &Health) -> Option<Finding> {
         let thresholds = &health.scope.thresholds;
         let is_long = |record: &AttemptRecord, age| age >= thresholds.of_attempt(record.time_limit);
-        let long = Vec::from_iter(self.running().filter(|(_, record, age)| is_long(record, *age)));
+        let long = Vec::from_iter(
+            self.running_attempts().filter(|(_, record, age)| is_long(record, *age)),
+        );
 
         let (peeked, record, age) = long.iter().max_by_key(|(.., age)| *age)?;
         let what = record.task.as_deref().or(peeked.message.id.as_deref()).unwrap_or("a message");
-        let finding = self.finding(Problem::LongAttempt, Some(peeked)).count(long.len());
+        let finding = self.finding(Problem::LongAttempt, Some(peeked)).with_count(long.len());
         Some(
             finding
-                .cause(format!("{what} still runs on {}", record.worker))
-                .age(Age::Exactly(*age)),
+                .with_cause(format!("{what} still runs on {}", record.worker))
+                .with_age(Age::Exactly(*age)),
         )
     }
 
-    fn backlog(&self, health: &Health) -> Option<Finding> {
+    fn find_backlog(&self, health: &Health) -> Option<Finding> {
         let Counts { ready, leased, oldest, .. } = self.counts;
         let is_unknown = ready > 0 && oldest.is_none() && !self.can_peek;
-        let seen = health.memory.lasting(Problem::Backlog, self.name.to_string(), is_unknown);
+        let seen = health.memory.age_while(Problem::Backlog, self.name.to_string(), is_unknown);
         let age = oldest.map(Age::Exactly).or(seen);
-        let finding = |problem| self.finding(problem, None).count(ready).age(age);
+        let finding = |problem| self.finding(problem, None).with_count(ready).with_age(age);
 
         if self.control.is_paused {
             return Some(finding(Problem::QueuePaused));
         }
         if age?.duration() < health.scope.thresholds.wait {
             let cause = "this engine does not tell for how long".to_owned();
-            return is_unknown.then(|| finding(Problem::Backlog).cause(cause).notice_if(true));
+            return is_unknown.then(|| finding(Problem::Backlog).with_cause(cause).notice_if(true));
         }
 
         let blocked =
@@ -245,15 +248,17 @@ impl<'a> Group<'a> {
             return Some(finding(Problem::NoWorker));
         }
 
-        let cause =
-            blocked.map_or_else(|| self.bottleneck(), |peeked| failures::blocker(self, peeked));
+        let cause = blocked.map_or_else(
+            || self.describe_bottleneck(),
+            |peeked| failures::describe_blocker(self, peeked),
+        );
         let is_paced =
             self.control.policy.rate.is_some() && age?.duration() < health.scope.thresholds.attempt;
-        Some(finding(Problem::Backlog).cause(cause).notice_if(is_paced))
+        Some(finding(Problem::Backlog).with_cause(cause).notice_if(is_paced))
     }
 
     /// Says why the consumers do not keep up with a backlog.
-    fn bottleneck(&self) -> String {
+    fn describe_bottleneck(&self) -> String {
         let leased = self.counts.leased;
         let workers = self.workers.as_deref().unwrap_or_default();
         let running =

@@ -26,7 +26,7 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     open.retain(|(_, saga)| !matches!(saga.state, "done" | "undone"));
     open.sort_by_key(|(_, saga)| saga.began);
 
-    report.measure(Metric::Sagas, &[("state", "running")], open.len());
+    report.add_gauge(Metric::Sagas, &[("state", "running")], open.len());
     report.is_provisional = census.has_unread;
     if census.has_unread || census.has_unlisted {
         report.findings.push(Finding::incomplete(Part::Sagas, census.all().count()));
@@ -38,7 +38,9 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
 
     // The oldest stands for those that are alike.
     let finding = |problem, alike: &[&(&String, &Saga)]| {
-        Finding::new(problem, alike[0].0).count(alike.len()).age(alike[0].1.began.map(Age::since))
+        Finding::new(problem, alike[0].0)
+            .with_count(alike.len())
+            .with_age(alike[0].1.began.map(Age::since))
     };
     let failing = open
         .iter()
@@ -46,9 +48,9 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
 
     for (cause, alike) in Cause::group(failing) {
         let is_young = is_younger(alike[0].1, thresholds.short_wait());
-        report
-            .findings
-            .push(finding(Problem::SagaFailing, &alike).cause(cause.headline).notice_if(is_young));
+        report.findings.push(
+            finding(Problem::SagaFailing, &alike).with_cause(cause.headline).notice_if(is_young),
+        );
     }
 
     let is_long = |saga: &Saga| {
@@ -57,7 +59,7 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let long = Vec::from_iter(open.iter().filter(|(_, saga)| is_long(saga)));
 
     if !open.is_empty() && !coordinator.is_running().await? {
-        report.findings.push(Finding::new(Problem::NoCoordinator, "").count(open.len()));
+        report.findings.push(Finding::new(Problem::NoCoordinator, "").with_count(open.len()));
     } else if !long.is_empty() {
         report.findings.push(finding(Problem::LongSaga, &long));
     }

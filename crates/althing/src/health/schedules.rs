@@ -7,9 +7,9 @@ use crate::queue::headline;
 use crate::schedule::Status;
 use crate::{Error, Page};
 
-const CHECKED_MAX: usize = 200;
+const CHECKED_SCHEDULES_MAX: usize = 200;
 /// The number of ticks from which a frequent schedule is overdue, and the most that are counted.
-const MISSED: (usize, usize) = (20, 1000);
+const MISSED_TICKS_BOUNDS: (usize, usize) = (20, 1000);
 
 impl Health {
     /// Returns the finding for a schedule whose next tick should have started long ago.
@@ -23,7 +23,7 @@ impl Health {
         let missed = 1 + schedule
             .cron()?
             .ticks_after(due)
-            .take(MISSED.1 - 1)
+            .take(MISSED_TICKS_BOUNDS.1 - 1)
             .take_while(|tick| *tick <= now)
             .count();
 
@@ -43,28 +43,31 @@ impl Health {
             _ => "its processes have not started the tick".to_owned(),
         };
 
-        let finding =
-            Finding::new(Problem::TickOverdue, &schedule.name).count(missed).cause(cause).age(age);
-        (missed >= MISSED.0 || age.duration() >= self.scope.thresholds.wait)
+        let finding = Finding::new(Problem::TickOverdue, &schedule.name)
+            .with_count(missed)
+            .with_cause(cause)
+            .with_age(age);
+        (missed >= MISSED_TICKS_BOUNDS.0 || age.duration() >= self.scope.thresholds.wait)
             .then_some(Finding { message, ..finding })
     }
 }
 
 pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let mut report = Report::default();
-    let page = Page::new("", CHECKED_MAX + 1);
+    let page = Page::new("", CHECKED_SCHEDULES_MAX + 1);
     let mut schedules = health.althing().await?.list_schedules_page(&page).await?;
-    report.limit(Part::Schedules, &mut schedules, CHECKED_MAX);
+    report.truncate_with_notice(Part::Schedules, &mut schedules, CHECKED_SCHEDULES_MAX);
 
     for schedule in &schedules {
         let labels = [("name", &*schedule.name)];
         let late = schedule.due.map_or(0, |due| Age::since(due).duration().as_secs());
-        report.measure(Metric::ScheduleProcesses, &labels, schedule.processes);
-        report.measure(Metric::ScheduleLate, &labels, late);
+        report.add_gauge(Metric::ScheduleProcesses, &labels, schedule.processes);
+        report.add_gauge(Metric::ScheduleLate, &labels, late);
 
         report.findings.extend(schedule.failure.as_deref().map(|reason| {
-            let finding = Finding::new(Problem::TickFailed, &schedule.name).cause(headline(reason));
-            Finding { message: schedule.message.clone(), ..finding.age(last_start(schedule)) }
+            let finding =
+                Finding::new(Problem::TickFailed, &schedule.name).with_cause(headline(reason));
+            Finding { message: schedule.message.clone(), ..finding.with_age(last_start(schedule)) }
         }));
         report.findings.extend(health.overdue(schedule).or_else(|| at_risk(health, schedule)));
     }
@@ -76,9 +79,11 @@ fn at_risk(health: &Health, schedule: &Status) -> Option<Finding> {
     let finding = |problem| Finding::new(problem, &schedule.name);
     let limit = health.scope.thresholds.of_attempt(schedule.time_limit);
     match running_on(schedule).zip(last_start(schedule).filter(|age| age.duration() >= limit)) {
-        Some((machine, age)) => {
-            Some(finding(Problem::LongTick).cause(format!("it still runs on {machine}")).age(age))
-        }
+        Some((machine, age)) => Some(
+            finding(Problem::LongTick)
+                .with_cause(format!("it still runs on {machine}"))
+                .with_age(age),
+        ),
         None if schedule.is_paused => Some(finding(Problem::SchedulePaused)),
         None => (schedule.processes == 0).then(|| finding(Problem::NoScheduler)),
     }

@@ -13,14 +13,14 @@ impl Resolver {
     /// # Errors
     /// An option cannot take effect on this store.
     pub fn secure(&self, mut store: Store) -> Result<Store, Error> {
-        let prefixes = self.prefixes_for(&store);
+        let prefixes = self.variable_prefixes_for(&store);
         self.add_login(&mut store, prefixes)?;
         self.add_tls(&mut store, prefixes)?;
         Ok(store)
     }
 
     /// Returns the prefixes of the environment variables whose login and TLS apply to a store.
-    fn prefixes_for(&self, store: &Store) -> &'static [&'static str] {
+    fn variable_prefixes_for(&self, store: &Store) -> &'static [&'static str] {
         match self.endpoints_in(&[ENDPOINTS]) {
             _ if store.is_endpoint_list() => &["ALTHING", "ETCDCTL"],
             Ok(None) if store.has_server() => &["ALTHING"],
@@ -68,8 +68,8 @@ impl Resolver {
         let password = match name {
             Some(name) if self.user.is_some() || !has_own_login => {
                 let is_same = own_user.is_none_or(|own| own == name);
-                store.remove("user");
-                store.remove("password");
+                store.remove_option("user");
+                store.remove_option("password");
                 store.user = Some(name.to_owned());
                 store.password = None;
                 own_password.filter(|_| is_same).map_or_else(exported, |own| Ok(Some(own)))?
@@ -90,7 +90,7 @@ impl Resolver {
                 return Err(invalid(message.to_owned()));
             }
             Some(password) if takes_password => {
-                store.remove("password");
+                store.remove_option("password");
                 store.password = Some(password);
             }
             _ if self.password.is_some() => {
@@ -103,7 +103,7 @@ impl Resolver {
         if store.scheme == "kafka" && store.user.is_some() && !has_own_login {
             let protocol = store.option("security.protocol").unwrap_or_default();
             if protocol.eq_ignore_ascii_case("ssl") || protocol.eq_ignore_ascii_case("plaintext") {
-                store.set("security.protocol", format!("sasl_{}", protocol.display()));
+                store.set_option("security.protocol", format!("sasl_{}", protocol.display()));
             }
         }
         Ok(())
@@ -130,7 +130,7 @@ impl Resolver {
             let flag = flag.clone().map(|file| (format!("--{name}"), file));
             let exported = || self.exported_file(prefixes, name).filter(|_| is_open);
             if let Some((origin, file)) = flag.or_else(exported) {
-                store.set(option.ok_or_else(|| no_effect(&origin, store))?, file);
+                store.set_option(option.ok_or_else(|| no_effect(&origin, store))?, file);
                 require_tls(store);
             }
         }
@@ -164,14 +164,15 @@ fn file_options(store: &Store) -> &'static [&'static str] {
 }
 
 fn asks_for_clear_text(store: &Store) -> bool {
-    const SETTINGS: [(&str, &str); 5] = [
+    const CLEAR_TEXT_SETTINGS: [(&str, &str); 5] = [
         ("sslmode", "disable"),
         ("ssl-mode", "disabled"),
         ("tls", "false"),
         ("security.protocol", "plaintext"),
         ("security.protocol", "sasl_plaintext"),
     ];
-    store.is_unix_socket() || SETTINGS.iter().any(|(option, value)| has_value(store, option, value))
+    store.is_unix_socket()
+        || CLEAR_TEXT_SETTINGS.iter().any(|(option, value)| has_value(store, option, value))
 }
 
 /// Rules out clear text and an unverified server. On NATS, any of the files does that.
@@ -180,13 +181,13 @@ fn require_tls(store: &mut Store) {
     match store.scheme.split('+').next().unwrap_or_default() {
         plain @ ("etcd" | "redis" | "valkey" | "amqp") => store.scheme.insert(plain.len(), 's'),
         "postgres" | "postgresql" if !is("sslmode", "verify-ca") => {
-            store.set("sslmode", "verify-full");
+            store.set_option("sslmode", "verify-full");
         }
-        "mysql" if !is("ssl-mode", "VERIFY_CA") => store.set("ssl-mode", "VERIFY_IDENTITY"),
+        "mysql" if !is("ssl-mode", "VERIFY_CA") => store.set_option("ssl-mode", "VERIFY_IDENTITY"),
         "kafka" if store.user.is_some() || is("security.protocol", "sasl_ssl") => {
-            store.set("security.protocol", "sasl_ssl")
+            store.set_option("security.protocol", "sasl_ssl")
         }
-        "kafka" => store.set("security.protocol", "ssl"),
+        "kafka" => store.set_option("security.protocol", "ssl"),
         _ => {}
     }
 }

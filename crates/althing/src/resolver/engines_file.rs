@@ -39,7 +39,7 @@ impl EnginesFile {
         match read_text(path) {
             Ok(text) => Self::parse(path, &text),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Self::parse(path, ""),
-            Err(error) => Err(unreadable(path, error)),
+            Err(error) => Err(read_error(path, error)),
         }
     }
 
@@ -87,14 +87,14 @@ impl EnginesFile {
     /// # Errors
     /// No engine has the name, or its URL is invalid.
     pub fn address(&self, name: &str, origin: &'static str) -> Result<Store, Error> {
-        let url = self.setting(name, "url").ok_or_else(|| self.unknown(name))?;
+        let url = self.setting(name, "url").ok_or_else(|| self.unknown_name_error(name))?;
         let mut store = Store::from_url(url, origin).map_err(|error| {
-            invalid(format!("{} is invalid", self.place(name, "url"))).with_source(error)
+            invalid(format!("{} is invalid", self.describe_setting(name, "url"))).with_source(error)
         })?;
 
         store.expand_home();
         if store.is_relative_file() {
-            return Err(self.relative(name, "url"));
+            return Err(self.relative_path_error(name, "url"));
         }
 
         store.name = Some(name.to_owned());
@@ -107,20 +107,20 @@ impl EnginesFile {
     /// Also if a setting cannot take effect, or the password is unreadable.
     pub fn store(&self, name: &str, origin: &'static str) -> Result<Store, Error> {
         let store = self.address(name, origin)?;
-        let password_file = self.file(name, "password-file")?;
+        let password_file = self.path_setting(name, "password-file")?;
         let flags = Resolver {
             user: self.setting(name, "user").map(str::to_owned),
             password: password_file.as_deref().map(first_line).transpose()?,
             password_file,
             password_command: self.setting(name, "password-command").map(str::to_owned),
-            cacert: self.file(name, "cacert")?,
-            cert: self.file(name, "cert")?,
-            key: self.file(name, "key")?,
+            cacert: self.path_setting(name, "cacert")?,
+            cert: self.path_setting(name, "cert")?,
+            key: self.path_setting(name, "key")?,
             ..Resolver::default()
         };
 
         flags.secure(store).map_err(|error| {
-            invalid(format!("{} do not fit its URL", self.place(name, "settings")))
+            invalid(format!("{} do not fit its URL", self.describe_setting(name, "settings")))
                 .with_source(error)
         })
     }
@@ -155,24 +155,24 @@ impl EnginesFile {
         self.document.get("engines")?.as_table_like()
     }
 
-    fn file(&self, name: &str, setting: &str) -> Result<Option<PathBuf>, Error> {
+    fn path_setting(&self, name: &str, setting: &str) -> Result<Option<PathBuf>, Error> {
         match self.setting(name, setting).map(in_home) {
-            Some(path) if path.is_relative() => Err(self.relative(name, setting)),
+            Some(path) if path.is_relative() => Err(self.relative_path_error(name, setting)),
             path => Ok(path),
         }
     }
 
-    fn place(&self, name: &str, setting: &str) -> String {
+    fn describe_setting(&self, name: &str, setting: &str) -> String {
         format!("the {setting} of `{name}` in {}", self.path.display())
     }
 
     /// A name must mean the same store in every working folder.
-    fn relative(&self, name: &str, setting: &str) -> Error {
-        invalid(format!("{} has a relative path", self.place(name, setting)))
+    fn relative_path_error(&self, name: &str, setting: &str) -> Error {
+        invalid(format!("{} has a relative path", self.describe_setting(name, setting)))
             .with_hint("write the whole path, from / or ~/")
     }
 
-    fn unknown(&self, name: &str) -> Error {
+    fn unknown_name_error(&self, name: &str) -> Error {
         let others = match &self.names()[..] {
             [] => format!("run `althing engine add {name} URL`"),
             names => format!("one of the names {}", names.join(", ")),
@@ -204,7 +204,7 @@ fn check_engine(name: &str, engine: &Item) -> Result<(), String> {
 }
 
 pub(super) fn first_line(path: &Path) -> Result<String, Error> {
-    let text = read_text(path).map_err(|error| unreadable(path, error))?;
+    let text = read_text(path).map_err(|error| read_error(path, error))?;
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }
 
@@ -221,6 +221,6 @@ fn read_text(path: &Path) -> io::Result<String> {
     Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-fn unreadable(path: &Path, error: io::Error) -> Error {
+fn read_error(path: &Path, error: io::Error) -> Error {
     invalid(format!("cannot read {}", path.display())).with_source(error)
 }

@@ -12,12 +12,13 @@ use super::{in_home, invalid, translate_url, trim};
 use crate::{EngineUrl, Error, Host, PasswordSource};
 
 const CLUSTER_PORT: u16 = 2379;
-const IN_LOGIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
-const IN_PATH: &AsciiSet = &IN_LOGIN.remove(b'/');
+const ESCAPED_IN_LOGIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+const ESCAPED_IN_PATH: &AsciiSet = &ESCAPED_IN_LOGIN.remove(b'/');
 /// The options that tell the stores at one address apart.
-const PLACES: [&str; 7] = ["dbname", "domain", "host", "hostaddr", "port", "prefix", "socket"];
+const NAMESPACE_OPTIONS: [&str; 7] =
+    ["dbname", "domain", "host", "hostaddr", "port", "prefix", "socket"];
 /// The endings of the names of secret options.
-const SECRETS: [&str; 5] = ["password", "passwd", "pwd", "secret", "token"];
+const SECRET_OPTION_SUFFIXES: [&str; 5] = ["password", "passwd", "pwd", "secret", "token"];
 
 /// An engine, and the flag or variable that names it. `Display` shows both, without the login.
 #[derive(Clone)]
@@ -114,13 +115,13 @@ impl Store {
 
     /// Sets the password, such as one that a person has typed.
     pub fn set_password(&mut self, password: &str) {
-        self.remove("password");
+        self.remove_option("password");
         self.password = Some(Secret::Text(password.to_owned()));
     }
 
     /// Returns the decoded value of an option of its URL.
     pub fn option(&self, name: &str) -> Option<OsString> {
-        let pair = self.options.iter().find(|pair| name_of(pair) == name)?;
+        let pair = self.options.iter().find(|pair| option_name(pair) == name)?;
         Some(decode(pair.split_once('=').unwrap_or_default().1))
     }
 
@@ -138,20 +139,25 @@ impl Store {
         // NATS takes a lone user for a token.
         let user =
             self.user.as_deref().filter(|_| self.scheme != "nats" || self.password.is_some());
-        let is_public = |name: &str| !SECRETS.iter().any(|end| name.to_lowercase().ends_with(end));
+        let is_public = |name: &str| {
+            !SECRET_OPTION_SUFFIXES.iter().any(|end| name.to_lowercase().ends_with(end))
+        };
         self.format((user, None), &self.absolute_location(), is_public)
     }
 
     /// Returns what tells it from other stores: its URL without the login and most options.
     pub fn address(&self) -> String {
-        self.format((None, None), &self.absolute_location(), |name| PLACES.contains(&name))
+        self.format((None, None), &self.absolute_location(), |name| {
+            NAMESPACE_OPTIONS.contains(&name)
+        })
     }
 
     /// Makes `sqlite:~/FILE` a file in the home folder.
     pub(super) fn expand_home(&mut self) {
         if self.scheme == "sqlite" && self.location.starts_with("~/") {
             let path = in_home(&decode(&self.location).to_string_lossy());
-            self.location = percent_encode(path.as_os_str().as_encoded_bytes(), IN_PATH).collect();
+            self.location =
+                percent_encode(path.as_os_str().as_encoded_bytes(), ESCAPED_IN_PATH).collect();
         }
     }
 
@@ -181,21 +187,21 @@ impl Store {
         self.option("socket").is_some() || hosts.any(|host| Path::new(&host).is_absolute())
     }
 
-    pub(super) fn set(&mut self, name: &str, value: impl AsRef<OsStr>) {
-        self.remove(name);
-        let value = percent_encode(value.as_ref().as_encoded_bytes(), IN_PATH);
+    pub(super) fn set_option(&mut self, name: &str, value: impl AsRef<OsStr>) {
+        self.remove_option(name);
+        let value = percent_encode(value.as_ref().as_encoded_bytes(), ESCAPED_IN_PATH);
         self.options.push(format!("{name}={value}"));
     }
 
-    pub(super) fn remove(&mut self, name: &str) {
-        self.options.retain(|pair| name_of(pair) != name);
+    pub(super) fn remove_option(&mut self, name: &str) {
+        self.options.retain(|pair| option_name(pair) != name);
     }
 
     fn absolute_location(&self) -> String {
         let is_file = self.scheme == "sqlite" && !self.location.starts_with("//");
         match is_file.then(|| std::path::absolute(decode(&self.location))) {
             Some(Ok(path)) => {
-                percent_encode(path.as_os_str().as_encoded_bytes(), IN_PATH).collect()
+                percent_encode(path.as_os_str().as_encoded_bytes(), ESCAPED_IN_PATH).collect()
             }
             _ => self.location.clone(),
         }
@@ -207,7 +213,7 @@ impl Store {
         location: &str,
         keeps_option: impl Fn(&str) -> bool,
     ) -> String {
-        let encode = |part: &str| percent_encode(part.as_bytes(), IN_LOGIN).to_string();
+        let encode = |part: &str| percent_encode(part.as_bytes(), ESCAPED_IN_LOGIN).to_string();
         let rest = match location.strip_prefix("//") {
             Some(rest) => rest.to_owned(),
             None => format!("/{}", location.trim_start_matches('/')),
@@ -222,7 +228,7 @@ impl Store {
             }
         };
 
-        let options = self.options.iter().filter(|pair| keeps_option(&name_of(pair)));
+        let options = self.options.iter().filter(|pair| keeps_option(&option_name(pair)));
         for (index, pair) in options.enumerate() {
             url.extend([if index == 0 { "?" } else { "&" }, pair]);
         }
@@ -277,7 +283,7 @@ fn endpoints_url(list: &str) -> Result<String, String> {
     }
 }
 
-fn name_of(pair: &str) -> String {
+fn option_name(pair: &str) -> String {
     decode(pair.split('=').next().unwrap_or_default().trim()).to_string_lossy().into_owned()
 }
 

@@ -11,7 +11,7 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
-use super::Context;
+use super::LockContext;
 use super::active_claim::ActiveClaim;
 use super::guard::Guard;
 use super::session::{LeaseSettings, Session};
@@ -39,7 +39,7 @@ use crate::{logging, observe};
 #[must_use = "the request is sent only when it is awaited"]
 #[derive(Debug)]
 pub struct Acquire {
-    context: Arc<Context>,
+    context: Arc<LockContext>,
     resource: Result<Resource, Error>,
     access: Access,
     wait_policy: WaitPolicy,
@@ -64,7 +64,7 @@ impl Acquire {
     pub const LEASE: Duration = Duration::from_secs(10);
 
     pub(crate) fn new(
-        context: &Arc<Context>,
+        context: &Arc<LockContext>,
         resource: &Result<Resource, Error>,
         access: Access,
     ) -> Self {

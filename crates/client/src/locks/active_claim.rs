@@ -26,7 +26,7 @@ use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind, clock};
 use futures_util::future::{BoxFuture, FutureExt as _};
 
-use super::Context;
+use super::LockContext;
 use super::own_claims::OwnClaim;
 use super::session::{Loss, Session};
 use crate::last_error::{LastError, warn_if_persistent};
@@ -37,7 +37,7 @@ use crate::{background, logging};
 /// Dropping it leaves the queue in the background. The removal first awaits a pending `enter`
 /// request, then retries until the lease expires. A task can therefore be cancelled at any point.
 pub(crate) struct ActiveClaim {
-    context: Arc<Context>,
+    context: Arc<LockContext>,
     session: Arc<Session>,
     own: Arc<OwnClaim>,
     /// The `enter` request that awaits its response. The mutex is never locked: it only makes the
@@ -59,7 +59,7 @@ type EnterRequest = BoxFuture<'static, Result<Option<QueuePosition>, Error>>;
 
 impl ActiveClaim {
     pub(crate) fn new(
-        context: &Arc<Context>,
+        context: &Arc<LockContext>,
         session: Arc<Session>,
         own: Arc<OwnClaim>,
         last_error: &LastError,
@@ -97,7 +97,7 @@ impl ActiveClaim {
 
     /// Stops new claims from using this claim's session.
     pub(crate) fn retire_session(&self) {
-        self.context.sessions().retire(&self.session);
+        self.context.sessions().stop_reusing(&self.session);
     }
 
     /// Joins the wait queue and waits until the claim is admitted.
@@ -181,7 +181,7 @@ impl ActiveClaim {
         while !position.is_admitted(self.own.claim.access) {
             let removed = self.session.engine().wait_removed(&self.own.claim.line, &position.ahead);
             let waited = tokio::select! {
-                loss = self.session.lost() => return Err(self.lost_error(loss)),
+                loss = self.session.wait_until_lost() => return Err(self.lost_error(loss)),
                 waited = removed => waited,
             };
 
@@ -238,7 +238,7 @@ impl ActiveClaim {
     /// Waits until the claim is removed from its queue.
     pub(crate) async fn wait_for_removal(&self, token: Token) -> Loss {
         tokio::select! {
-            () = self.own.removed() => Loss::Removed,
+            () = self.own.wait_until_removed() => Loss::Removed,
             loss = self.watch_for_removal(token) => loss,
         }
     }
@@ -312,7 +312,7 @@ impl ActiveClaim {
     ///
     /// # Errors
     /// The claim was already removed, or the engine rejects the request.
-    pub(crate) async fn leave(&mut self) -> Result<(), Error> {
+    pub(crate) async fn leave_queue(&mut self) -> Result<(), Error> {
         self.own.set_held(false);
         let update_may_arrive = self.stop_resending_payload();
         let may_arrive = std::mem::replace(&mut self.leave_was_sent, true)
@@ -345,7 +345,7 @@ impl ActiveClaim {
         logging::debug!(%error, resource = %self.own.claim.line, "request failed, retrying");
         self.last_error.record(&error);
         tokio::select! {
-            loss = self.session.lost() => Err(self.lost_error(loss).with_source(error)),
+            loss = self.session.wait_until_lost() => Err(self.lost_error(loss).with_source(error)),
             () = tokio::time::sleep(self.session.term().pause()) => Ok(()),
         }
     }

@@ -9,7 +9,7 @@ use althing_engine_api::{Error, ErrorKind};
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
-use super::Context;
+use super::LockContext;
 use super::acquire::WaitPolicy;
 use crate::last_error::LastError;
 use crate::{Acquire, Watch, logging};
@@ -21,7 +21,7 @@ use crate::{Acquire, Watch, logging};
 /// hundreds, that load can delay lease renewals until all parties fail.
 #[derive(Clone, Debug)]
 pub struct Barrier {
-    context: Arc<Context>,
+    context: Arc<LockContext>,
     resource: Result<Resource, Error>,
     parties: NonZeroU32,
 }
@@ -30,7 +30,7 @@ pub struct Barrier {
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 impl Barrier {
-    pub(crate) fn new(context: &Arc<Context>, name: &str, parties: u32) -> Self {
+    pub(crate) fn new(context: &Arc<LockContext>, name: &str, parties: u32) -> Self {
         let (resource, parties) = context.validate_counted_resource(Kind::Barrier, name, parties);
         Self { context: context.clone(), resource, parties }
     }

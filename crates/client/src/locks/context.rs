@@ -7,30 +7,30 @@ use althing_engine_api::engine::{Engine, Kind, Member, Resource};
 use althing_engine_api::{Error, ErrorKind};
 use tokio::runtime::Handle;
 
-use super::owner::{self, Owners};
-use super::removals::Removals;
+use super::owner::{self, ClaimsByOwner};
+use super::removals::PendingRemovals;
 use super::session_pool::SessionPool;
 
 /// The sessions, named owners and runtime of one connection.
 #[derive(Debug)]
-pub(crate) struct Context {
+pub(crate) struct LockContext {
     sessions: SessionPool,
-    owners: Owners,
-    removals: Removals,
+    owners: ClaimsByOwner,
+    removals: PendingRemovals,
     /// It contains the process ID, so it cannot be a `static`, which a forked child inherits.
     default_owner: Arc<[u8]>,
     /// The runtime for background releases.
     runtime: Handle,
 }
 
-impl Context {
+impl LockContext {
     /// # Panics
     /// If called outside a tokio runtime.
     pub(crate) fn new(engine: Arc<dyn Engine>) -> Self {
         Self {
             sessions: SessionPool::new(engine),
-            owners: Owners::default(),
-            removals: Removals::default(),
+            owners: ClaimsByOwner::default(),
+            removals: PendingRemovals::default(),
             default_owner: owner::default_name(),
             runtime: Handle::current(),
         }
@@ -44,11 +44,11 @@ impl Context {
         &self.sessions
     }
 
-    pub(crate) fn owners(&self) -> &Owners {
+    pub(crate) fn owners(&self) -> &ClaimsByOwner {
         &self.owners
     }
 
-    pub(crate) fn removals(&self) -> &Removals {
+    pub(crate) fn removals(&self) -> &PendingRemovals {
         &self.removals
     }
 

@@ -7,7 +7,7 @@ use althing_engine_api::engine::{Access, Kind, Member, Resource};
 use althing_macros::compile_once;
 use futures_util::stream::{self, BoxStream};
 
-use super::Context;
+use super::LockContext;
 use crate::{Acquire, Watch};
 
 /// A leader election in which the leader publishes a payload; created by
@@ -27,12 +27,12 @@ use crate::{Acquire, Watch};
 /// ```
 #[derive(Clone, Debug)]
 pub struct Election {
-    context: Arc<Context>,
+    context: Arc<LockContext>,
     resource: Result<Resource, Error>,
 }
 
 impl Election {
-    pub(crate) fn new(context: &Arc<Context>, name: &str) -> Self {
+    pub(crate) fn new(context: &Arc<LockContext>, name: &str) -> Self {
         Self { context: context.clone(), resource: context.validate_resource(Kind::Election, name) }
     }
 

@@ -6,7 +6,7 @@ use althing_engine_api::Error;
 use althing_engine_api::engine::{Access, Kind, Member, Resource};
 use althing_macros::compile_once;
 
-use super::Context;
+use super::LockContext;
 use crate::{Acquire, Watch};
 
 /// A group of live members, each with a payload; created by
@@ -25,12 +25,12 @@ use crate::{Acquire, Watch};
 /// ```
 #[derive(Clone, Debug)]
 pub struct Group {
-    context: Arc<Context>,
+    context: Arc<LockContext>,
     resource: Result<Resource, Error>,
 }
 
 impl Group {
-    pub(crate) fn new(context: &Arc<Context>, name: &str) -> Self {
+    pub(crate) fn new(context: &Arc<LockContext>, name: &str) -> Self {
         Self { context: context.clone(), resource: context.validate_resource(Kind::Group, name) }
     }
 

@@ -108,7 +108,7 @@ impl Guard {
         }
 
         tokio::select! {
-            loss = self.active_claim().session().lost() => loss,
+            loss = self.active_claim().session().wait_until_lost() => loss,
             loss = self.active_claim().wait_for_removal(self.token()) => {
                 self.active_claim().mark_removed();
                 loss
@@ -185,7 +185,7 @@ impl Guard {
             return Err(held_claim.active_claim.lost_error(loss));
         }
 
-        let left = held_claim.active_claim.leave().await;
+        let left = held_claim.active_claim.leave_queue().await;
         held_claim.was_lost = left.as_ref().is_err_and(Error::is_lost);
         left
     }

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use althing_engine_api::Error;
 use althing_engine_api::engine::{Access, Kind, Resource};
 
-use super::Context;
+use super::LockContext;
 use crate::{Acquire, Guard};
 
 /// A fair mutual-exclusion lock; created by `Althing::lock`.
 #[derive(Clone, Debug)]
 pub struct Lock {
-    context: Arc<Context>,
+    context: Arc<LockContext>,
     resource: Result<Resource, Error>,
 }
 
 impl Lock {
-    pub(crate) fn new(context: &Arc<Context>, name: &str) -> Self {
+    pub(crate) fn new(context: &Arc<LockContext>, name: &str) -> Self {
         Self { context: context.clone(), resource: context.validate_resource(Kind::Lock, name) }
     }
 
@@ -41,12 +41,12 @@ impl Lock {
 /// A reader waits behind earlier waiting writers, so writers do not starve.
 #[derive(Clone, Debug)]
 pub struct RwLock {
-    context: Arc<Context>,
+    context: Arc<LockContext>,
     resource: Result<Resource, Error>,
 }
 
 impl RwLock {
-    pub(crate) fn new(context: &Arc<Context>, name: &str) -> Self {
+    pub(crate) fn new(context: &Arc<LockContext>, name: &str) -> Self {
         Self {
             context: context.clone(),
             resource: context.validate_resource(Kind::ReadWriteLock, name),
@@ -84,13 +84,13 @@ impl RwLock {
 /// A fair counting semaphore; created by `Althing::semaphore`.
 #[derive(Clone, Debug)]
 pub struct Semaphore {
-    context: Arc<Context>,
+    context: Arc<LockContext>,
     resource: Result<Resource, Error>,
     permits: NonZeroU32,
 }
 
 impl Semaphore {
-    pub(crate) fn new(context: &Arc<Context>, name: &str, permits: u32) -> Self {
+    pub(crate) fn new(context: &Arc<LockContext>, name: &str, permits: u32) -> Self {
         let (resource, permits) = context.validate_counted_resource(Kind::Semaphore, name, permits);
         Self { context: context.clone(), resource, permits }
     }

@@ -22,7 +22,7 @@ mod watch;
 
 pub use acquire::Acquire;
 pub use barrier::{Arrive, Barrier};
-pub(crate) use context::Context;
+pub(crate) use context::LockContext;
 pub use election::{Election, Observer};
 pub use group::Group;
 pub use guard::Guard;

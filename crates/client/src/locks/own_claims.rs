@@ -56,7 +56,7 @@ impl OwnClaims {
     }
 
     /// Makes a finished claim's ID reusable.
-    pub(crate) fn recycle(&mut self, id: ClaimId) {
+    pub(crate) fn recycle_id(&mut self, id: ClaimId) {
         self.free_ids.push(id);
     }
 
@@ -65,8 +65,8 @@ impl OwnClaims {
     }
 
     /// Returns those of the server's claims that this client has made and no longer uses. No new
-    /// claim gets one of their IDs, unless [`Self::allow_id_reuse`] gets the claim's [`Stray`].
-    pub(crate) fn find_strays(&mut self, mut stored: Vec<Claim>) -> Vec<Stray> {
+    /// claim gets one of their IDs, unless [`Self::allow_id_reuse`] gets its [`StrayClaim`].
+    pub(crate) fn find_strays(&mut self, mut stored: Vec<Claim>) -> Vec<StrayClaim> {
         let in_use: Vec<_> = self.in_use.iter().filter_map(Weak::upgrade).collect();
         let in_use: BTreeSet<_> =
             in_use.iter().map(|own| (own.claim.id, &own.claim.line)).collect();
@@ -79,14 +79,14 @@ impl OwnClaims {
     }
 
     /// Records that the server has answered the removal of a stray claim.
-    pub(crate) fn allow_id_reuse(&mut self, stray: &Stray) {
+    pub(crate) fn allow_id_reuse(&mut self, stray: &StrayClaim) {
         if stray.is_first_removal {
             self.blocked_ids.remove(&stray.claim.id);
         }
     }
 
-    fn block_id_reuse(&mut self, claim: Claim) -> Stray {
-        Stray { is_first_removal: self.blocked_ids.insert(claim.id), claim }
+    fn block_id_reuse(&mut self, claim: Claim) -> StrayClaim {
+        StrayClaim { is_first_removal: self.blocked_ids.insert(claim.id), claim }
     }
 
     fn take_id(&mut self) -> ClaimId {
@@ -101,7 +101,7 @@ impl OwnClaims {
 
 /// A claim that is on the server although it was released.
 #[derive(Debug)]
-pub(crate) struct Stray {
+pub(crate) struct StrayClaim {
     pub(crate) claim: Claim,
     /// Whether no earlier removal with this ID lacks its response.
     is_first_removal: bool,
@@ -126,7 +126,7 @@ impl OwnClaim {
     }
 
     /// Waits until the claim is marked as removed.
-    pub(crate) async fn removed(&self) {
+    pub(crate) async fn wait_until_removed(&self) {
         self.removed.wait().await;
     }
 }
@@ -155,7 +155,7 @@ mod tests {
         let mut claims = OwnClaims::new();
         let waiting = claims.add(claim);
         let finished = claims.add(claim).claim.id;
-        claims.recycle(finished);
+        claims.recycle_id(finished);
         let stored = [waiting.claim.id, finished, ClaimId::random()].map(claim);
         let strays = claims.find_strays(stored.into());
         assert_eq!(strays.iter().map(|stray| stray.claim.id).collect::<Vec<_>>(), [finished]);

@@ -20,13 +20,13 @@ pub(crate) fn default_name() -> Arc<[u8]> {
 
 /// The held claims of named owners, by resource and owner name.
 #[derive(Debug, Default)]
-pub(crate) struct Owners(Mutex<BTreeMap<(Resource, String), Arc<OwnerSlot>>>);
+pub(crate) struct ClaimsByOwner(Mutex<BTreeMap<(Resource, String), Arc<OwnerSlot>>>);
 
 /// One owner's claim on one resource. The mutex serializes the owner's concurrent requests.
 #[derive(Debug, Default)]
 pub(crate) struct OwnerSlot(AsyncMutex<Weak<HeldClaim>>);
 
-impl Owners {
+impl ClaimsByOwner {
     pub(crate) fn slot(&self, resource: &Resource, owner: &str) -> Arc<OwnerSlot> {
         let mut owners = self.0.lock();
         owners.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.is_held());

@@ -42,7 +42,7 @@ impl Reconciler {
 
     /// Removes this claim after each renewal until the engine confirms. If an `enter` request
     /// `may_arrive` late, the removals continue for [`REQUEST_DELAY_MAX`].
-    pub(crate) fn abandon(&self, claim: &Arc<Claim>, may_arrive: bool) {
+    pub(crate) fn remove_eventually(&self, claim: &Arc<Claim>, may_arrive: bool) {
         let until = if may_arrive { clock::now() + REQUEST_DELAY_MAX } else { Duration::ZERO };
         self.abandoned.claims.lock().push((claim.clone(), until));
     }

@@ -11,18 +11,18 @@ use althing_engine_api::engine::Resource;
 use tokio::sync::watch;
 
 /// The longest wait for removals. Their connection can hang while another one works.
-const WAIT_MAX: Duration = Duration::from_secs(5);
+const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The unfinished removals of one client.
 #[derive(Debug, Default)]
-pub(crate) struct Removals {
+pub(crate) struct PendingRemovals {
     unfinished: watch::Sender<BTreeSet<Key>>,
     next_number: AtomicU64,
 }
 
 type Key = (Resource, u64);
 
-impl Removals {
+impl PendingRemovals {
     /// Tracks a removal until the result is dropped.
     pub(crate) fn begin(&self, resource: &Resource) -> Removal {
         let key = (resource.clone(), self.next_number.fetch_add(1, Ordering::Relaxed));
@@ -31,10 +31,10 @@ impl Removals {
     }
 
     /// Returns the removals from `resource` that a request sent now can overtake, if any.
-    pub(crate) fn unfinished(&self, resource: &Resource) -> Option<Unfinished> {
+    pub(crate) fn unfinished(&self, resource: &Resource) -> Option<UnfinishedRemovals> {
         let up_to = |number| (resource.clone(), 0)..=(resource.clone(), number);
         let last = self.unfinished.borrow().range(up_to(u64::MAX)).next_back()?.1;
-        Some(Unfinished { all: self.unfinished.subscribe(), keys: up_to(last) })
+        Some(UnfinishedRemovals { all: self.unfinished.subscribe(), keys: up_to(last) })
     }
 }
 
@@ -49,16 +49,16 @@ impl Drop for Removal {
     }
 }
 
-pub(crate) struct Unfinished {
+pub(crate) struct UnfinishedRemovals {
     all: watch::Receiver<BTreeSet<Key>>,
     keys: RangeInclusive<Key>,
 }
 
-impl Unfinished {
+impl UnfinishedRemovals {
     /// Waits for these removals. Call it after a response, so that it delays no error of an outage.
     pub(crate) async fn wait(mut self) {
         let finished = self.all.wait_for(|all| all.range(self.keys.clone()).next().is_none());
-        let _ = tokio::time::timeout(WAIT_MAX, finished).await;
+        let _ = tokio::time::timeout(REMOVAL_WAIT_MAX, finished).await;
     }
 }
 
@@ -95,7 +95,7 @@ mod tests {
     async fn a_wait_covers_only_the_earlier_removals_of_its_resource() {
         let [job, other] =
             ["job", "other"].map(|it| Resource::new(Kind::Lock, it).expect("a name"));
-        let removals = Removals::default();
+        let removals = PendingRemovals::default();
         let _unrelated = removals.begin(&other);
         assert!(removals.unfinished(&job).is_none());
         let earlier = removals.begin(&job);

@@ -176,7 +176,7 @@ impl Session {
     /// The renewal task watches the suspend-aware clock for all waiters. The timer here is a
     /// fallback for when that task's runtime has shut down. It restarts at each old deadline, not
     /// at each renewal.
-    pub(crate) async fn lost(&self) -> Loss {
+    pub(crate) async fn wait_until_lost(&self) -> Loss {
         let mut changes = self.state.subscribe();
         loop {
             // Reading also marks the state as seen, so no later change is missed.
@@ -199,13 +199,13 @@ impl Session {
     /// Makes a finished claim's ID reusable. No request for that claim may still be in flight.
     pub(crate) fn recycle_claim_id(&self, claim: &Claim) {
         if self.engine.remembers_names() {
-            self.reconciler.own_claims().recycle(claim.id);
+            self.reconciler.own_claims().recycle_id(claim.id);
         }
     }
 
-    /// See [`Reconciler::abandon`].
-    pub(crate) fn abandon(&self, claim: &Arc<Claim>, may_arrive: bool) {
-        self.reconciler.abandon(claim, may_arrive);
+    /// See [`Reconciler::remove_eventually`].
+    pub(crate) fn remove_eventually(&self, claim: &Arc<Claim>, may_arrive: bool) {
+        self.reconciler.remove_eventually(claim, may_arrive);
     }
 
     /// Registers a background release, so that it completes even if the runtime shuts down first.

@@ -105,7 +105,7 @@ impl SessionPool {
     }
 
     /// Stops giving `session` to new claims, so that it ends with its current ones.
-    pub(crate) fn retire(&self, session: &Arc<Session>) {
+    pub(crate) fn stop_reusing(&self, session: &Arc<Session>) {
         self.with_state(|state| state.retire_if(|_, other| Arc::ptr_eq(other, session)));
     }
 
@@ -117,8 +117,8 @@ impl SessionPool {
         claim: &Arc<Claim>,
         may_arrive: bool,
     ) {
-        session.abandon(claim, may_arrive);
-        self.retire(session);
+        session.remove_eventually(claim, may_arrive);
+        self.stop_reusing(session);
     }
 
     /// Ends all sessions, even if guards still use them.

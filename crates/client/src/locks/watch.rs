@@ -7,18 +7,18 @@ use althing_engine_api::engine::{Member, Resource};
 use althing_macros::compile_once;
 use futures_util::stream::{self, BoxStream};
 
-use super::Context;
+use super::LockContext;
 
 /// Follows the members of a group; created by [`Group::watch`](crate::Group::watch).
 #[derive(Debug)]
 pub struct Watch {
-    context: Arc<Context>,
+    context: Arc<LockContext>,
     resource: Resource,
     known: Option<Vec<Member>>,
 }
 
 impl Watch {
-    pub(crate) fn new(context: &Arc<Context>, resource: Resource) -> Self {
+    pub(crate) fn new(context: &Arc<LockContext>, resource: Resource) -> Self {
         Self { context: context.clone(), resource, known: None }
     }
 

@@ -14,19 +14,19 @@ use tokio_util::sync::CancellationToken;
 
 use super::processes::Processes;
 use super::protocol::{AttemptResult, Completion, Outcome, Payload};
-use super::{CallJob, Calls, Remote, Ticket};
+use super::{CallJob, Calls, RemoteHost, Ticket};
 use crate::protocol::AttemptError;
 use crate::worker::MachineWorker;
 
 /// A call that must go to another machine keeps its slot for this time, and is then delayed by it.
-const DECLINED_DELAY: Duration = Duration::from_millis(250);
+const DECLINED_CALL_DELAY: Duration = Duration::from_millis(250);
 
 type Output = Option<Payload>;
 
 /// Where calls run.
-pub(crate) enum Site {
+pub(crate) enum CallSite {
     Here(Arc<Processes>),
-    Linked(Arc<Remote>),
+    Linked(Arc<RemoteHost>),
 }
 
 /// Passes the calls of the job `id` to `site`, until the run stops or the slots drain.
@@ -34,7 +34,7 @@ pub(crate) async fn dispatch(
     calls: &Arc<Calls>,
     member: &Arc<MachineWorker>,
     id: u32,
-    site: Site,
+    site: CallSite,
 ) -> Result<(), Error> {
     let job = CallJob::new(&member.client, &calls.settings.name);
     let dispatcher =
@@ -53,7 +53,7 @@ struct Dispatcher {
     calls: Arc<Calls>,
     member: Arc<MachineWorker>,
     id: u32,
-    site: Site,
+    site: CallSite,
 }
 
 impl Dispatcher {
@@ -85,8 +85,8 @@ impl Dispatcher {
                 | AttemptError::OfSubmitter(why),
             ) => Err(why.into()),
             Err(AttemptError::Busy) => {
-                sleep(DECLINED_DELAY).await;
-                Err(Failed::postpone(DECLINED_DELAY, "this machine cannot start it"))
+                sleep(DECLINED_CALL_DELAY).await;
+                Err(Failed::postpone(DECLINED_CALL_DELAY, "this machine cannot start it"))
             }
             Err(AttemptError::Stopped | AttemptError::Lost) => Err(Failed::release()),
         }
@@ -100,7 +100,7 @@ impl Dispatcher {
     ) -> AttemptResult {
         let Calls { table, settings, stop, .. } = &*self.calls;
         let _listed = self.member.tasks.add(self.id, number + 1);
-        let call = unwanted.run_until_cancelled(self.call(number, call));
+        let call = unwanted.run_until_cancelled(self.run_at_site(number, call));
         let verdict = stop.run_until_cancelled(call).await.flatten();
 
         let outcome = match &verdict {
@@ -108,24 +108,26 @@ impl Dispatcher {
             _ => None,
         };
         let is_due = outcome.is_some() && settings.kept.is_none();
-        let failure = table.finish(number, outcome);
+        let failure = table.end_execution(number, outcome);
         if is_due || failure.is_some() {
-            table.answer(number, failure).await;
+            table.deliver_outcome(number, failure).await;
         }
 
         verdict.unwrap_or(Err(AttemptError::Stopped))
     }
 
-    async fn call(&self, number: u64, call: Payload) -> AttemptResult {
+    async fn run_at_site(&self, number: u64, call: Payload) -> AttemptResult {
         let Calls { table, settings, machine_states, .. } = &*self.calls;
         let ran = match &self.site {
-            Site::Here(processes) => processes.run(&call).await?,
-            Site::Linked(remote) => Box::pin(remote.run(call)).await?,
+            CallSite::Here(processes) => processes.run(&call).await?,
+            CallSite::Linked(remote) => Box::pin(remote.run(call)).await?,
         };
 
         let Completion::Ended(Outcome { parcel, is_lacking, .. }) = &ran else { return Ok(ran) };
         if *is_lacking
-            && !machine_states.expected().is_subset(&table.add_lacking(number, &self.member.name))
+            && !machine_states
+                .available_soon()
+                .is_subset(&table.add_lacking(number, &self.member.name))
         {
             return Err(AttemptError::Busy);
         }

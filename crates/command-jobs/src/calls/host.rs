@@ -17,19 +17,19 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::processes::Processes;
-use super::protocol::{Completion, Payload, Request, paths, remove, roots};
+use super::protocol::{Completion, Payload, Request, names_as_roots, paths_inside, remove};
 use super::{Interpreter, POLL_INTERVAL, host_name, meeting_name};
 use crate::Warn;
-use crate::link::tree::{self, Durability, Fault};
+use crate::link::tree::{self, Durability, TransferError};
 use crate::link::{Link, Mode, Stream, TASKS_MAX, wire};
-use crate::protocol::{AttemptError, Notice, Ready};
-use crate::scratch::Scratch;
+use crate::protocol::{AttemptError, HostCapacity, Notice};
+use crate::scratch::ScratchFolder;
 use crate::sent::Address;
 
 /// How long the submitter has to close the link, once this side has nothing more to say.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a worker stays away from a submitter whose calls it cannot run.
-const UNFIT_PAUSE: Duration = Duration::from_secs(30);
+const INCOMPATIBLE_SUBMITTER_PAUSE: Duration = Duration::from_secs(30);
 
 pub struct Host {
     /// A drain lets the running calls finish.
@@ -78,21 +78,21 @@ impl Host {
 
                 let connection = tokio::select! {
                     biased;
-                    () = self.leaving() => return Ok(()),
+                    () = self.wait_until_leaving() => return Ok(()),
                     connection = next => connection?,
                 };
 
                 pause = POLL_INTERVAL;
                 if let Some(reason) = self.serve(Link::new(connection, Mode::Server)).await {
                     warn(&format!("this worker cannot run the calls of `{name}`: {reason}"));
-                    pause = UNFIT_PAUSE;
+                    pause = INCOMPATIBLE_SUBMITTER_PAUSE;
                 }
             }
         };
         job.worker().slots(self.slots.clone()).listed_during(Box::pin(visits)).await
     }
 
-    async fn leaving(&self) {
+    async fn wait_until_leaving(&self) {
         self.stop.run_until_cancelled(self.slots.draining()).await;
     }
 
@@ -104,9 +104,9 @@ impl Host {
             return None;
         };
 
-        link.set_silence(silence);
+        link.set_silence_limit(silence);
         let count = slots.unwrap_or(self.count).clamp(1, TASKS_MAX);
-        let visit = match self.prepare(&version, count) {
+        let visit = match self.start_session(&version, count) {
             Ok(visit) => Arc::new(visit),
             Err(reason) => {
                 wire::send(&mut control, Notice::Unfit(reason.clone())).await.ok()?;
@@ -119,12 +119,12 @@ impl Host {
         let accept = async {
             while let Ok(stream) = link.accept().await {
                 while answers.try_join_next().is_some() {}
-                answers.spawn_boxed(visit.clone().answer(stream));
+                answers.spawn_boxed(visit.clone().answer_request(stream));
             }
         };
         tokio::select! {
             () = accept => {}
-            _ = self.announce(&mut control, count) => {}
+            _ = self.announce_readiness(&mut control, count) => {}
         }
 
         answers.shutdown().await;
@@ -132,13 +132,13 @@ impl Host {
         visit.refusal.get().cloned()
     }
 
-    fn prepare(&self, version: &str, count: u32) -> Result<SubmitterSession, String> {
+    fn start_session(&self, version: &str, count: u32) -> Result<SubmitterSession, String> {
         let own = &self.interpreter.version;
         if version != own {
             return Err(format!("it has {own}, and the submitter {version}"));
         }
 
-        let scratch = Scratch::new(&std::env::temp_dir()).map_err(no_room)?;
+        let scratch = ScratchFolder::new(&std::env::temp_dir()).map_err(disk_full_error)?;
         let processes = Processes::new(&self.interpreter, &scratch.path, count);
         Ok(SubmitterSession {
             processes,
@@ -149,12 +149,13 @@ impl Host {
     }
 
     /// Tells the submitter when calls may come, and when no longer.
-    async fn announce(&self, control: &mut Stream, count: u32) -> io::Result<()> {
+    async fn announce_readiness(&self, control: &mut Stream, count: u32) -> io::Result<()> {
         let name = format!("{}:{}", host_name(), std::process::id());
-        let ready = Ready { name, cores: count, slots: None, tasks_max: count, warning: None };
+        let ready =
+            HostCapacity { name, cores: count, slots: None, tasks_max: count, warning: None };
         wire::send(control, Notice::Ready(ready)).await?;
 
-        self.leaving().await;
+        self.wait_until_leaving().await;
         wire::send(control, Notice::Leaving).await?;
 
         self.stop.cancelled().await;
@@ -166,18 +167,18 @@ impl Host {
 /// The work for one submitter.
 struct SubmitterSession {
     processes: Processes,
-    scratch: Scratch,
+    scratch: ScratchFolder,
     stop: CancellationToken,
     refusal: OnceLock<String>,
 }
 
 impl SubmitterSession {
-    async fn answer(self: Arc<Self>, mut stream: Stream) -> Result<(), AttemptError> {
+    async fn answer_request(self: Arc<Self>, mut stream: Stream) -> Result<(), AttemptError> {
         match wire::receive(&mut stream).await? {
-            Request::Store(name) => self.store(name, &mut stream).await?,
+            Request::Store(name) => self.receive_value(name, &mut stream).await?,
             Request::Run(call) => self.run(&call, &mut stream).await?,
             Request::Forget(names) => {
-                return paths(&self.scratch.path, &names).map(|paths| remove(&paths));
+                return paths_inside(&self.scratch.path, &names).map(|paths| remove(&paths));
             }
             Request::Start { .. } => return Ok(()),
         }
@@ -187,21 +188,24 @@ impl SubmitterSession {
         Ok(())
     }
 
-    async fn store(&self, name: String, stream: &mut Stream) -> Result<(), AttemptError> {
-        let target = paths(&self.scratch.path, &[name])?.remove(0);
+    async fn receive_value(&self, name: String, stream: &mut Stream) -> Result<(), AttemptError> {
+        let target = paths_inside(&self.scratch.path, &[name])?.remove(0);
         // The transfer of a cancelled call can still be ending.
         let partial = [target.with_extension(rand::random::<u64>().to_string())];
-        let publish =
-            |()| fs::rename(&partial[0], target).map_err(|error| Fault::Unwritable(0, error));
+        let publish = |()| {
+            fs::rename(&partial[0], target).map_err(|error| TransferError::Unwritable(0, error))
+        };
 
         let received = tree::receive(stream, &partial, Durability::Temporary).await;
         let stored = received.and_then(publish).inspect_err(|_| remove(&partial)).map_err(
             |fault| match fault {
-                Fault::Link => AttemptError::Lost,
-                Fault::Unreadable(why) => {
+                TransferError::Link => AttemptError::Lost,
+                TransferError::Unreadable(why) => {
                     AttemptError::OfTask(format!("the submitter cannot read {why}"))
                 }
-                Fault::Unwritable(_, error) => AttemptError::OfMachine(no_room(error)),
+                TransferError::Unwritable(_, error) => {
+                    AttemptError::OfMachine(disk_full_error(error))
+                }
             },
         );
 
@@ -224,8 +228,8 @@ impl SubmitterSession {
             && let files @ [_, ..] = &outcome.parcel.files[..]
         {
             // The submitter notices any fault.
-            let _ = tree::send(stream, &self.scratch.path, &roots(files)).await;
-            remove(&paths(&self.scratch.path, files)?);
+            let _ = tree::send(stream, &self.scratch.path, &names_as_roots(files)).await;
+            remove(&paths_inside(&self.scratch.path, files)?);
         }
         Ok(())
     }
@@ -237,7 +241,7 @@ impl SubmitterSession {
     }
 }
 
-fn no_room(error: io::Error) -> String {
+fn disk_full_error(error: io::Error) -> String {
     let folder = std::env::temp_dir();
     format!("cannot write to {folder:?}: {error} (set TMPDIR to a folder with room)")
 }

@@ -27,15 +27,15 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use self::dispatch::{Site, dispatch};
+use self::dispatch::{CallSite, dispatch};
 pub use self::host::Host;
 use self::processes::Processes;
 pub use self::protocol::Payload;
-use self::remote::Remote;
+use self::remote::RemoteHost;
 pub use self::table::{Answer, Table};
 use crate::Warn;
 use crate::pool::{MachineStates, Pool, Sources};
-use crate::scratch::Scratch;
+use crate::scratch::ScratchFolder;
 use crate::worker::MachineWorker;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -49,7 +49,7 @@ pub struct Calls {
     pub stop: CancellationToken,
     pub(crate) settings: Settings,
     pub(crate) machine_states: MachineStates,
-    scratch: Scratch,
+    scratch: ScratchFolder,
 }
 
 pub struct Settings {
@@ -92,7 +92,7 @@ type CallJob = Job<Ticket, Option<Payload>>;
 impl Calls {
     pub fn new(settings: Settings) -> io::Result<(Arc<Self>, mpsc::Receiver<Answer>)> {
         let (table, answers) = Table::new();
-        let scratch = Scratch::new(&std::env::temp_dir())?;
+        let scratch = ScratchFolder::new(&std::env::temp_dir())?;
         let stop = CancellationToken::new();
         Ok((
             Arc::new(Self {
@@ -138,7 +138,7 @@ impl Calls {
 
         let follow = async {
             let _ending = self.stop.drop_guard_ref();
-            self.stop.run_until_cancelled(self.follow(&job)).await.unwrap_or(Ok(()))
+            self.stop.run_until_cancelled(self.answer_finished_calls(&job)).await.unwrap_or(Ok(()))
         };
 
         tokio::try_join!(here, follow, pool.work(sources, self.stop.cancelled())).map(drop)
@@ -155,11 +155,11 @@ impl Calls {
         let worker = Worker::new(slots).grace(Duration::ZERO);
         let member = MachineWorker::new(client, &host_name(), worker, &Arc::default(), *warn);
 
-        let _working = self.machine_states.occupy(&member.name);
-        let site = Site::Here(processes.clone());
+        let _working = self.machine_states.count_link(&member.name);
+        let site = CallSite::Here(processes.clone());
         let result = tokio::select! {
             biased;
-            never = member.publish() => match never {},
+            never = member.publish_in_roster() => match never {},
             result = dispatch(self, &member, status.id, site) => result,
         };
 
@@ -168,11 +168,11 @@ impl Calls {
     }
 
     /// Answers the calls whose tasks the engine has finished.
-    async fn follow(&self, job: &CallJob) -> Result<(), Error> {
+    async fn answer_finished_calls(&self, job: &CallJob) -> Result<(), Error> {
         let mut results = job.results();
         while let Some(finished) = results.try_next().await? {
             if finished.input.run == Some(self.settings.run) {
-                self.table.answer(finished.input.number, finished.failure).await;
+                self.table.deliver_outcome(finished.input.number, finished.failure).await;
             }
         }
         Ok(())

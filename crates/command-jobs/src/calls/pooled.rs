@@ -6,21 +6,21 @@ use althing_engine_api::Error;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use tokio_util::sync::CancellationToken;
 
-use super::dispatch::{Site, dispatch};
-use super::remote::Remote;
+use super::dispatch::{CallSite, dispatch};
+use super::remote::RemoteHost;
 use super::{Calls, meeting_name};
 use crate::link::Link;
-use crate::pool::{Agent, Preparation, PreparedMachine, Work};
-use crate::protocol::Ready;
-use crate::worker::{Contact, MachineWorker};
+use crate::pool::{Agent, Preparation, PreparedMachine, TaskKind};
+use crate::protocol::HostCapacity;
+use crate::worker::{HostContact, MachineWorker};
 
 struct HostOfCalls<'a> {
     calls: &'a Arc<Calls>,
-    remote: Arc<Remote>,
+    remote: Arc<RemoteHost>,
 }
 
-impl Work for Arc<Calls> {
-    fn agent(&self) -> Agent<'_> {
+impl TaskKind for Arc<Calls> {
+    fn agent_program(&self) -> Agent<'_> {
         Agent::Installed(&self.settings.agent)
     }
 
@@ -35,7 +35,7 @@ impl Work for Arc<Calls> {
         has_crashed: BoxFuture<'static, bool>,
     ) -> LocalBoxFuture<'_, Preparation<'_>> {
         Box::pin(async move {
-            let started = Remote::start(link, self, cores, has_crashed).await;
+            let started = RemoteHost::start(link, self, cores, has_crashed).await;
             Ok(started
                 .map(|(remote, ready)| (Box::new(HostOfCalls { calls: self, remote }) as _, ready)))
         })
@@ -43,7 +43,7 @@ impl Work for Arc<Calls> {
 }
 
 impl PreparedMachine for HostOfCalls<'_> {
-    fn contact(&self) -> &Contact {
+    fn contact(&self) -> &HostContact {
         &self.remote.contact
     }
 
@@ -51,10 +51,10 @@ impl PreparedMachine for HostOfCalls<'_> {
         &'a self,
         member: &'a Arc<MachineWorker>,
         job: u32,
-        _: &'a Ready,
+        _: &'a HostCapacity,
         _: &'a CancellationToken,
     ) -> LocalBoxFuture<'a, Result<(), Error>> {
-        let site = Site::Linked(self.remote.clone());
+        let site = CallSite::Linked(self.remote.clone());
         Box::pin(async move {
             tokio::select! {
                 result = dispatch(self.calls, member, job, site) => result,

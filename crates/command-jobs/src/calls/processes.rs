@@ -26,7 +26,7 @@ use crate::protocol::AttemptError;
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The variables that limit the threads of numerical libraries, each of which would otherwise start
 /// one for every core in every process. OpenBLAS and MKL obey the first.
-const THREAD_VARIABLES: [&str; 3] =
+const THREAD_LIMIT_VARIABLES: [&str; 3] =
     ["OMP_NUM_THREADS", "VECLIB_MAXIMUM_THREADS", "NUMBA_NUM_THREADS"];
 
 pub(crate) struct Processes {
@@ -85,7 +85,7 @@ impl Processes {
 
     fn idle_or_new(&self) -> io::Result<Process> {
         while let Some(mut process) = self.idle.lock().pop() {
-            if matches!(process.parts().0.try_wait(), Ok(None)) {
+            if matches!(process.child_and_socket().0.try_wait(), Ok(None)) {
                 return Ok(process);
             }
         }
@@ -96,7 +96,7 @@ impl Processes {
 
         let mark = Mark::random();
         let threads = (Slots::cores() / self.slots).max(1).to_string();
-        let unset = THREAD_VARIABLES.iter().filter(|name| std::env::var_os(name).is_none());
+        let unset = THREAD_LIMIT_VARIABLES.iter().filter(|name| std::env::var_os(name).is_none());
         let child = Command::new(&self.command[0])
             .args(&self.command[1..])
             .arg(mark.0.to_string())
@@ -114,7 +114,7 @@ impl Processes {
 
 impl Process {
     async fn run(&mut self, call: &Payload) -> Completion {
-        let (child, socket) = self.parts();
+        let (child, socket) = self.child_and_socket();
         let exchange = async {
             wire::send(socket, call).await?;
             wire::receive(socket).await
@@ -136,13 +136,13 @@ impl Process {
     }
 
     async fn shut_down(mut self) {
-        let (child, socket) = self.parts();
+        let (child, socket) = self.child_and_socket();
         if socket.shutdown().await.is_ok() {
             let _ = timeout(EXIT_TIMEOUT, child.wait()).await;
         }
     }
 
-    const fn parts(&mut self) -> (&mut Child, &mut BufReader<UnixStream>) {
+    const fn child_and_socket(&mut self) -> (&mut Child, &mut BufReader<UnixStream>) {
         (self.child.as_mut().expect("it is not dropped"), &mut self.socket)
     }
 }

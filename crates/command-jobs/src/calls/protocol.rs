@@ -53,7 +53,7 @@ pub(super) enum Request {
 }
 
 /// Refuses a name that leads out of `folder`.
-pub(super) fn paths(folder: &Path, names: &[String]) -> Result<Vec<PathBuf>, AttemptError> {
+pub(super) fn paths_inside(folder: &Path, names: &[String]) -> Result<Vec<PathBuf>, AttemptError> {
     let is_plain =
         |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_hexdigit());
     names
@@ -62,7 +62,7 @@ pub(super) fn paths(folder: &Path, names: &[String]) -> Result<Vec<PathBuf>, Att
         .collect()
 }
 
-pub(super) fn roots(names: &[String]) -> Vec<Text> {
+pub(super) fn names_as_roots(names: &[String]) -> Vec<Text> {
     names.iter().map(|name| Text(name.clone().into())).collect()
 }
 

@@ -11,38 +11,40 @@ use scopeguard::ScopeGuard;
 use tokio::sync::OnceCell;
 
 use super::Calls;
-use super::protocol::{AttemptResult, Completion, Payload, Request, paths, remove, roots};
-use crate::link::tree::{self, Durability, Fault};
+use super::protocol::{
+    AttemptResult, Completion, Payload, Request, names_as_roots, paths_inside, remove,
+};
+use crate::link::tree::{self, Durability, TransferError};
 use crate::link::{Link, wire};
-use crate::protocol::{AttemptError, Ready};
-use crate::worker::{Contact, beside};
+use crate::protocol::{AttemptError, HostCapacity};
+use crate::worker::{HostContact, with_background};
 
 /// The interval at which a host learns which files it needs no longer.
 const FORGET_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) struct Remote {
-    pub(crate) contact: Contact,
+pub(crate) struct RemoteHost {
+    pub(crate) contact: HostContact,
     folder: PathBuf,
     /// The files that the host has, or is receiving.
     sent: Mutex<BTreeMap<String, Arc<OnceCell<()>>>>,
 }
 
-impl Remote {
+impl RemoteHost {
     pub(crate) async fn start(
         link: Link,
         calls: &Calls,
         slots: Option<u32>,
         has_crashed: impl Future<Output = bool> + Send + 'static,
-    ) -> Result<(Arc<Self>, Ready), AttemptError> {
+    ) -> Result<(Arc<Self>, HostCapacity), AttemptError> {
         let version = calls.settings.interpreter.version.clone();
         let silence = calls.settings.lease;
 
         let mut control = link.open().await?;
         wire::send(&mut control, Request::Start { version, silence, slots }).await?;
-        let ready = Contact::readiness(&mut control).await?;
-        link.set_silence(silence);
+        let ready = HostContact::wait_until_ready(&mut control).await?;
+        link.set_silence_limit(silence);
 
-        let contact = Contact::new(link, control, has_crashed);
+        let contact = HostContact::new(link, control, has_crashed);
         let folder = calls.folder().to_owned();
         Ok((Arc::new(Self { contact, folder, sent: Mutex::default() }), ready))
     }
@@ -66,7 +68,7 @@ impl Remote {
 
     /// Cancelling ends the call.
     pub(super) async fn run(&self, call: Payload) -> AttemptResult {
-        match self.exchange(call).await {
+        match self.send_call_and_wait(call).await {
             Err(AttemptError::Lost) if self.contact.has_crashed().await => {
                 Ok(Completion::Crashed("its worker is gone".to_owned()))
             }
@@ -74,10 +76,10 @@ impl Remote {
         }
     }
 
-    async fn exchange(&self, call: Payload) -> AttemptResult {
+    async fn send_call_and_wait(&self, call: Payload) -> AttemptResult {
         for name in &call.files {
             let is_sent = self.sent.lock().entry(name.clone()).or_default().clone();
-            is_sent.get_or_try_init(|| self.store(name)).await?;
+            is_sent.get_or_try_init(|| self.upload_value(name)).await?;
         }
 
         let mut stream = self.contact.link.open().await?;
@@ -87,13 +89,15 @@ impl Remote {
         if let Completion::Ended(outcome) = &ran
             && !outcome.parcel.files.is_empty()
         {
-            let paths = paths(&self.folder, &outcome.parcel.files)?;
+            let paths = paths_inside(&self.folder, &outcome.parcel.files)?;
             let paths = scopeguard::guard(paths, |paths| remove(&paths));
             let received = tree::receive(&mut stream, &paths, Durability::Temporary).await;
             received.map_err(|fault| match fault {
-                Fault::Link => AttemptError::Lost,
-                Fault::Unreadable(why) => AttemptError::OfMachine(format!("cannot read {why}")),
-                Fault::Unwritable(_, error) => AttemptError::OfSubmitter(format!(
+                TransferError::Link => AttemptError::Lost,
+                TransferError::Unreadable(why) => {
+                    AttemptError::OfMachine(format!("cannot read {why}"))
+                }
+                TransferError::Unwritable(_, error) => AttemptError::OfSubmitter(format!(
                     "cannot write its result to {:?}: {error} (set TMPDIR to a folder with room)",
                     self.folder
                 )),
@@ -103,11 +107,11 @@ impl Remote {
         Ok(ran)
     }
 
-    async fn store(&self, name: &str) -> Result<(), AttemptError> {
+    async fn upload_value(&self, name: &str) -> Result<(), AttemptError> {
         let (mut from, mut to) = tokio::io::split(self.contact.link.open().await?);
         wire::send(&mut to, Request::Store(name.to_owned())).await?;
-        let roots = roots(&[name.to_owned()]);
+        let roots = names_as_roots(&[name.to_owned()]);
         // The host notices any fault of the sending, and names it.
-        beside(wire::receive(&mut from), tree::send(&mut to, &self.folder, &roots)).await?
+        with_background(wire::receive(&mut from), tree::send(&mut to, &self.folder, &roots)).await?
     }
 }

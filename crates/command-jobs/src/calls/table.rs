@@ -11,7 +11,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::protocol::{AttemptResult, Outcome, Payload};
 
 /// The number of answers that wait for their reader.
-const ANSWERS_MAX: usize = 256;
+const UNREAD_ANSWERS_MAX: usize = 256;
 
 /// The number of a call, its result or exception as the JSON of a [`Payload`], and why it failed.
 pub type Answer = (u64, Option<String>, Option<String>);
@@ -38,7 +38,7 @@ struct Entry {
 
 impl Table {
     pub(super) fn new() -> (Self, mpsc::Receiver<Answer>) {
-        let (answers, receiver) = mpsc::channel(ANSWERS_MAX);
+        let (answers, receiver) = mpsc::channel(UNREAD_ANSWERS_MAX);
         (Self { entries: Mutex::default(), answers }, receiver)
     }
 
@@ -86,7 +86,7 @@ impl Table {
     }
 
     /// Ends an execution. Without an outcome, another can start. Returns the failure of its task.
-    pub(super) fn finish(&self, number: u64, outcome: Option<Outcome>) -> Option<String> {
+    pub(super) fn end_execution(&self, number: u64, outcome: Option<Outcome>) -> Option<String> {
         let mut entries = self.entries.lock();
         let entry = entries.get_mut(&number)?;
         entry.execution.take_if(|_| outcome.is_none());
@@ -103,7 +103,7 @@ impl Table {
     }
 
     /// Passes on the outcome of a call, unless it still runs. `failure` is why it has none.
-    pub(super) async fn answer(&self, number: u64, failure: Option<String>) {
+    pub(super) async fn deliver_outcome(&self, number: u64, failure: Option<String>) {
         // If the reader has gone, nobody needs the answer.
         let Ok(room) = self.answers.reserve().await else { return };
 

@@ -7,12 +7,12 @@ use std::os::unix::fs::MetadataExt as _;
 use super::History;
 
 /// How far the clock of a file system lags, in seconds.
-const CLOCK_TICK: f64 = 0.01;
+const FILE_CLOCK_LAG: f64 = 0.01;
 
 /// The periods are sorted, and do not overlap.
-pub(super) struct Activity(Vec<Range<f64>>);
+pub(super) struct ActivePeriods(Vec<Range<f64>>);
 
-impl Activity {
+impl ActivePeriods {
     pub(super) fn includes(&self, time: f64) -> bool {
         let at = self.0.partition_point(|period| period.end < time);
         self.0.get(at).is_some_and(|period| period.start <= time)
@@ -20,12 +20,12 @@ impl Activity {
 }
 
 impl History {
-    pub(super) fn activity(&self) -> Activity {
+    pub(super) fn active_periods(&self) -> ActivePeriods {
         let widen = |time: &Range<f64>| {
             let began = self.began.filter(|began| *began <= time.start).unwrap_or(0.0);
-            (time.start - CLOCK_TICK).max(began)..time.end
+            (time.start - FILE_CLOCK_LAG).max(began)..time.end
         };
-        let mut periods = Vec::from_iter(self.times().map(widen));
+        let mut periods = Vec::from_iter(self.run_periods().map(widen));
         // An interrupted command has left no time.
         periods.extend(self.unfinished_since().map(|since| since..f64::MAX));
 
@@ -37,7 +37,7 @@ impl History {
             }
             overlaps
         });
-        Activity(periods)
+        ActivePeriods(periods)
     }
 }
 

@@ -51,7 +51,7 @@ impl History {
     ) -> Result<(Inputs, Order), Invalid> {
         let mut line = line.fuse().boxed();
         let lists_done = keeps_absent && !self.has_finished;
-        let mut matcher = Matcher::new(self, demand);
+        let mut matcher = InputMatcher::new(self, demand);
         let (indices, new) = matcher.index_first_inputs(&mut line).await?;
         matcher.require_demanded()?;
 
@@ -61,7 +61,7 @@ impl History {
         let stored = matcher.tasks.len() as u64;
         let last = indices.iter().copied().filter(|index| *index < stored).max().unwrap_or(0);
         let mut lister =
-            Lister { is_listed: vec![false; stored as usize], matcher, lists_done, sender };
+            ResultOrder { is_listed: vec![false; stored as usize], matcher, lists_done, sender };
         lister.list_absent(last);
         indices.into_iter().for_each(|index| lister.list(index));
 
@@ -78,7 +78,7 @@ impl History {
     }
 }
 
-struct Matcher {
+struct InputMatcher {
     name: String,
     tasks: Vec<Task>,
     has_finished: bool,
@@ -93,7 +93,7 @@ struct Matcher {
     next_index: u64,
 }
 
-impl Matcher {
+impl InputMatcher {
     fn new(History { name, tasks, has_finished, .. }: History, demand: Demand) -> Self {
         let mut sorted =
             Vec::from_iter((0..tasks.len()).filter(|at| tasks[*at].state != State::Retired));
@@ -131,7 +131,7 @@ impl Matcher {
             };
             let Some(input) = input else { break };
 
-            let index = self.index_for(&input);
+            let index = self.task_index_for(&input);
             indices.push(index);
             new.extend(self.is_new(index).then_some(input));
         }
@@ -139,7 +139,7 @@ impl Matcher {
     }
 
     /// An input that comes several times is as many tasks.
-    fn index_for(&mut self, input: &Input) -> u64 {
+    fn task_index_for(&mut self, input: &Input) -> u64 {
         let json = encode(input);
         let first = self.sorted.partition_point(|index| *self.tasks[*index].input < *json);
         let next = self.repeats.get(first).and_then(|repeats| self.sorted.get(first + repeats));
@@ -175,18 +175,18 @@ impl Matcher {
 }
 
 /// Gives each task its place among the results.
-struct Lister {
-    matcher: Matcher,
+struct ResultOrder {
+    matcher: InputMatcher,
     is_listed: Vec<bool>,
     /// Whether a task that is done is listed although the line lacks it.
     lists_done: bool,
     sender: mpsc::UnboundedSender<u64>,
 }
 
-impl Lister {
+impl ResultOrder {
     async fn next_new(&mut self, line: &mut Inputs) -> Result<Option<Input>, Invalid> {
         while let Some(input) = line.try_next().await? {
-            let index = self.matcher.index_for(&input);
+            let index = self.matcher.task_index_for(&input);
             self.list(index);
             if self.matcher.is_new(index) {
                 return Ok(Some(input));
@@ -207,7 +207,7 @@ impl Lister {
     /// Lists the tasks before `end` that are not in the line, and yet belong to this run.
     fn list_absent(&mut self, end: u64) {
         for index in 0..end as usize {
-            let Matcher { tasks, is_in_line, .. } = &self.matcher;
+            let InputMatcher { tasks, is_in_line, .. } = &self.matcher;
             let state = tasks[index].state;
             let is_over = state == State::Retired || !self.lists_done && state == State::Done;
             if !is_in_line[index] && !is_over {

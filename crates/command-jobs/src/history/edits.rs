@@ -14,17 +14,18 @@ pub fn stamp_of(input: &Input, folder: &Path) -> Option<u32> {
         let version = format!("{} {}.{};", file.len(), file.mtime(), file.mtime_nsec());
         Some(crc32c::crc32c_append(stamp.unwrap_or(0), version.as_bytes()))
     };
-    files_of(input, folder).fold(None, add)
+    files_named_by(input, folder).fold(None, add)
 }
 
 impl History {
     /// Returns all tasks that are done, if one of the `paths` was edited since the job finished.
     pub fn older_than(&self, paths: Vec<Text>) -> Vec<Stale> {
-        let end = self.times().map(|time| time.end).max_by(f64::total_cmp);
+        let end = self.run_periods().map(|time| time.end).max_by(f64::total_cmp);
         let paths = vec![paths];
         let is_edited =
             |(_, file): &(&Text, Metadata)| end.is_some_and(|end| change_time(file) > end);
-        let edited = files_of(&paths, Path::new("")).find(is_edited).filter(|_| self.has_finished);
+        let edited =
+            files_named_by(&paths, Path::new("")).find(is_edited).filter(|_| self.has_finished);
         let Some((path, _)) = edited else { return Vec::new() };
 
         let done = (0..).zip(&self.tasks).filter(|(_, task)| task.state == State::Done);
@@ -32,7 +33,7 @@ impl History {
     }
 
     pub fn edited(&self) -> Vec<Stale> {
-        let activity = self.activity();
+        let activity = self.active_periods();
         let here = Path::new("");
         let find = |(index, task): (u64, &Task)| {
             let (then, time) = task.stamp.zip(task.time.as_ref())?;
@@ -45,7 +46,7 @@ impl History {
                 let is_shared = self.values.get(&hash(&path.0)) > Some(&1);
                 changed > time.end && !(is_shared && activity.includes(changed))
             };
-            let (path, _) = files_of(&input, here).find(is_edited)?;
+            let (path, _) = files_named_by(&input, here).find(is_edited)?;
             Some(Stale { index, path: path.clone() })
         };
         (0..)
@@ -56,7 +57,10 @@ impl History {
     }
 }
 
-fn files_of<'a>(input: &'a Input, folder: &'a Path) -> impl Iterator<Item = (&'a Text, Metadata)> {
+fn files_named_by<'a>(
+    input: &'a Input,
+    folder: &'a Path,
+) -> impl Iterator<Item = (&'a Text, Metadata)> {
     input.iter().flatten().filter_map(|value| {
         let found = folder.join(value.as_path()).metadata().ok();
         found.filter(Metadata::is_file).map(|file| (value, file))

@@ -30,16 +30,16 @@ use crate::stored::{CommandJob, Input, Output, Parameters, Text};
 const BYTES_MAX: usize = 512 << 20;
 const TASK_BYTES: usize = 100;
 /// How often the tasks are read, because one reading can miss a task that a worker hands back.
-const READINGS_MAX: usize = 3;
+const READ_PASSES_MAX: usize = 3;
 
 /// How often each value of an input occurs in the tasks that are not retired, by its hash.
-type Uses = HashMap<u64, u64>;
+type ValueCounts = HashMap<u64, u64>;
 
 pub struct History {
     name: String,
     /// By their indices.
     tasks: Vec<Task>,
-    values: Uses,
+    values: ValueCounts,
     /// The hashes of the inputs' file names, without extensions.
     stems: HashSet<u64>,
     /// See [`Parameters::began`].
@@ -73,9 +73,9 @@ pub struct Stale {
 
 /// The tasks that have been found so far.
 #[derive(Default)]
-struct Found {
+struct FoundTasks {
     tasks: BTreeMap<u64, Task>,
-    values: Uses,
+    values: ValueCounts,
     stems: HashSet<u64>,
     bytes: usize,
     retired: Indices,
@@ -90,8 +90,8 @@ impl History {
         let count = status.total.unwrap_or(counted + status.cancelled);
 
         let Parameters { began, retired, .. } = Parameters::of(status);
-        let mut found = Found { retired, ..Found::default() };
-        for _ in 0..if has_finished { 1 } else { READINGS_MAX } {
+        let mut found = FoundTasks { retired, ..FoundTasks::default() };
+        for _ in 0..if has_finished { 1 } else { READ_PASSES_MAX } {
             found.read(job).await?;
             if found.has_first(count) {
                 return Ok(Some(Self {
@@ -110,7 +110,7 @@ impl History {
     /// Returns the start of the run since which the job has been unfinished.
     pub fn unfinished_since(&self) -> Option<f64> {
         // The jobs of version 0.2 have not recorded it.
-        let first_start = || self.times().map(|time| time.start).min_by(f64::total_cmp);
+        let first_start = || self.run_periods().map(|time| time.start).min_by(f64::total_cmp);
         self.began.or_else(first_start).filter(|_| !self.has_finished)
     }
 
@@ -130,7 +130,7 @@ impl History {
         tasks.for_each(|(_, task)| task.state = State::Retired);
     }
 
-    fn times(&self) -> impl Iterator<Item = &Range<f64>> {
+    fn run_periods(&self) -> impl Iterator<Item = &Range<f64>> {
         self.tasks.iter().flat_map(|task| &task.time)
     }
 }
@@ -141,7 +141,7 @@ impl Task {
     }
 }
 
-impl Found {
+impl FoundTasks {
     async fn read(&mut self, job: &CommandJob) -> Result<(), Error> {
         // The results are read last, so a task that finishes meanwhile is found among them.
         job.for_each_unfinished(|index, input| self.add(index, &input, State::Unfinished, None))

@@ -51,7 +51,7 @@ impl Sorter {
     async fn next(&mut self) -> Result<Option<FinishedCommand>, Error> {
         while let Some(index) = self.order.0.recv().await {
             self.due.store(index, Ordering::Relaxed);
-            if let Some(task) = self.find(index).await? {
+            if let Some(task) = self.wait_for_result(index).await? {
                 return Ok(Some(task));
             }
         }
@@ -62,7 +62,7 @@ impl Sorter {
     }
 
     /// Returns `None` if the job has stopped without this result.
-    async fn find(&mut self, index: u64) -> Result<Option<FinishedCommand>, Error> {
+    async fn wait_for_result(&mut self, index: u64) -> Result<Option<FinishedCommand>, Error> {
         if let Some((mut task, place)) = self.early.remove(&index) {
             task.output = self.load(place).map_err(spool_error)?;
             return Ok(Some(task));

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::activity::{Activity, change_time};
+use super::activity::{ActivePeriods, change_time};
 use super::{History, hash, stem_of};
 use crate::template::Row;
 
@@ -47,7 +47,7 @@ impl History {
     ) -> impl FnMut(&Row) -> bool + Send + use<> {
         let values = self.values.clone();
         let stems = if are_words { self.stems.clone() } else { HashSet::new() };
-        let activity = self.activity();
+        let activity = self.active_periods();
         // The number of stored values that the line has yet to repeat. It is `None` once a new row
         // has come before them.
         let mut awaited =
@@ -73,7 +73,7 @@ impl History {
     }
 }
 
-fn has_appeared(path: &[u8], activity: &Activity) -> bool {
+fn has_appeared(path: &[u8], activity: &ActivePeriods) -> bool {
     let found = Path::new(OsStr::from_bytes(path)).symlink_metadata();
     found.is_ok_and(|file| activity.includes(change_time(&file)))
 }

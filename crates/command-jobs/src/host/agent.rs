@@ -12,15 +12,15 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::delivery::Delivery;
+use super::delivery::FileDelivery;
 use super::workspace::{Workspace, Workspaces};
 use super::{Executor, Host, Placement, feed};
 use crate::link::wire::{self, CHUNK_BYTES, WireReader, WireWriter};
 use crate::link::{Link, Stream};
 use crate::protocol::{
-    AttemptError, AttemptResult, Event, Notice, Order, Plan, Ready, Request, VERSION,
+    AttemptError, AttemptResult, Event, HostCapacity, JobPlan, Notice, Request, RunOrder, VERSION,
 };
-use crate::recording::Recording;
+use crate::recording::OutputRecording;
 use crate::scratch;
 use crate::sent::LocalCopy;
 
@@ -33,14 +33,14 @@ const DISK_TIMEOUT_FACTOR: u32 = 3;
 
 /// Who decides how many tasks run.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Slots {
+pub(crate) enum SlotOwner {
     OfSubmitter,
     /// Other jobs share them.
     OfHost,
 }
 
 /// Works until the link ends. Returns the reason if this machine cannot run the job.
-pub(crate) async fn serve(host: &Arc<Host>, link: Link, slots: Slots) -> Option<String> {
+pub(crate) async fn serve(host: &Arc<Host>, link: Link, slots: SlotOwner) -> Option<String> {
     let mut control = link.accept().await.ok()?;
 
     let agent = tokio::select! {
@@ -62,7 +62,7 @@ pub(crate) async fn serve(host: &Arc<Host>, link: Link, slots: Slots) -> Option<
     let running = TaskTracker::new();
     tokio::select! {
         _ = agent.accept(&link, &running) => {}
-        _ = agent.follow_worker(&mut control, link.silence()) => {}
+        _ = agent.follow_worker(&mut control, link.silence_limit()) => {}
     }
 
     link.close();
@@ -75,7 +75,7 @@ pub(crate) async fn serve(host: &Arc<Host>, link: Link, slots: Slots) -> Option<
 
 struct Agent {
     host: Arc<Host>,
-    slots: Slots,
+    slots: SlotOwner,
     executor: Executor,
     workspaces: Option<Arc<Workspaces>>,
     /// Ends all commands.
@@ -91,15 +91,17 @@ impl Agent {
         host: &Arc<Host>,
         link: &Link,
         control: &mut Stream,
-        slots: Slots,
+        slots: SlotOwner,
     ) -> Result<Self, String> {
         let broken = |error: io::Error| error.to_string();
         match wire::receive(control).await.map_err(broken)? {
-            Request::Start { version, silence } if version == VERSION => link.set_silence(silence),
+            Request::Start { version, silence } if version == VERSION => {
+                link.set_silence_limit(silence)
+            }
             _ => return Err(format!("it runs {VERSION}, and the submitter another version")),
         }
-        let plan: Plan = wire::receive(control).await.map_err(broken)?;
-        scratch::probe(&plan.parameters.scratch_folder()).await;
+        let plan: JobPlan = wire::receive(control).await.map_err(broken)?;
+        scratch::probe_disk(&plan.parameters.scratch_folder()).await;
 
         let mut receiver = None;
         if plan.description.has_shared_files() {
@@ -109,7 +111,8 @@ impl Agent {
         }
         let mut copy = None;
         if let Some(receiver) = receiver.as_mut().filter(|_| !plan.description.sent.is_empty()) {
-            let got = LocalCopy::get_over(receiver, &host.settings.files, &plan.description.sent);
+            let got =
+                LocalCopy::get_over_stream(receiver, &host.settings.files, &plan.description.sent);
             copy = Some(got.await.map_err(|error| error.message().to_owned())?);
         }
 
@@ -140,13 +143,15 @@ impl Agent {
     /// Tells the submitter when tasks may come, and when no longer.
     async fn follow_worker(&self, control: &mut Stream, silence: Duration) -> io::Result<()> {
         let settings = &self.host.settings;
-        let slots = (self.slots == Slots::OfHost).then_some(settings.slots);
-        wire::send(control, Notice::Ready(Ready { slots, ..self.executor.ready() })).await?;
+        let slots = (self.slots == SlotOwner::OfHost).then_some(settings.slots);
+        let capacity = HostCapacity { slots, ..self.executor.offered_capacity() };
+        wire::send(control, Notice::Ready(capacity)).await?;
 
         let folder = self.executor.plan.parameters.scratch_folder();
+        let disk_timeout = silence.saturating_mul(DISK_TIMEOUT_FACTOR);
         let notice = tokio::select! {
             () = settings.worker.slots().draining() => Notice::Leaving,
-            () = scratch::hangs(&folder, silence.saturating_mul(DISK_TIMEOUT_FACTOR)) => {
+            () = scratch::wait_until_disk_hangs(&folder, disk_timeout) => {
                 Notice::Stuck(format!("its disk at {folder:?} does not answer"))
             }
         };
@@ -170,7 +175,7 @@ impl Agent {
                 Ok(Request::Run(number, order)) => {
                     let stop = self.stop.child_token();
                     self.stops.lock().insert(number, stop.clone());
-                    let answering = self.clone().answer(stream, number, order, stop);
+                    let answering = self.clone().run_order(stream, number, order, stop);
                     running.spawn(althing_spawn::boxed(answering));
                 }
                 Ok(Request::Stop(number)) => {
@@ -182,22 +187,23 @@ impl Agent {
         }
     }
 
-    async fn answer(
+    async fn run_order(
         self: Arc<Self>,
         stream: Stream,
         number: u64,
-        order: Order,
+        order: RunOrder,
         stop: CancellationToken,
     ) {
         let (mut from, mut to) = tokio::io::split(stream);
         let name = format!("task-{}.{number}", order.index + 1);
-        let workspace = self.workspaces.as_ref().map(|workspaces| workspaces.named(&name));
+        let workspace =
+            self.workspaces.as_ref().map(|workspaces| workspaces.with_folder_name(&name));
 
         let verdict = self.run(&order, workspace.as_ref(), (&mut from, &mut to), &stop).await;
         self.stops.lock().remove(&number);
 
         if let Some((workspaces, workspace)) = self.workspaces.as_ref().zip(workspace) {
-            workspaces.leave(workspace, verdict.is_ok()).await;
+            workspaces.remove_unless_kept(workspace, verdict.is_ok()).await;
         }
         if let Err(AttemptError::OfMachine(reason)) = &verdict {
             self.refusal.lock().get_or_insert_with(|| reason.clone());
@@ -211,28 +217,29 @@ impl Agent {
 
     async fn run(
         &self,
-        order: &Order,
+        order: &RunOrder,
         workspace: Option<&Workspace>,
         (from, to): (&mut impl WireReader, &mut impl WireWriter),
         stop: &CancellationToken,
     ) -> AttemptResult {
         let plan = &self.executor.plan;
-        let slots = (self.slots == Slots::OfHost).then(|| self.host.settings.worker.slots());
+        let slots = (self.slots == SlotOwner::OfHost).then(|| self.host.settings.worker.slots());
         let admitted = self.executor.admission.admit(order, slots, stop.cancelled()).await?;
         wire::send(to, Event::Admitted).await?;
 
         let mut filled = None;
         if let Some((workspaces, workspace)) = self.workspaces.as_ref().zip(workspace) {
-            let fill = stop.run_until_cancelled(workspaces.fill(workspace, order, from));
+            let fill =
+                stop.run_until_cancelled(workspaces.receive_task_files(workspace, order, from));
             let before = fill.await.ok_or(AttemptError::Stopped)??;
             filled = Some((
-                Delivery { workspaces, workspace, order, policy: &plan.parameters.rest },
+                FileDelivery { workspaces, workspace, order, policy: &plan.parameters.rest },
                 before,
             ));
         }
 
         let folder = workspace.map(Workspace::folder);
-        let recording = Recording::new(plan.limits, plan.parameters.scratch_folder());
+        let recording = OutputRecording::new(plan.limits, plan.parameters.scratch_folder());
         let ended = CancellationToken::new();
 
         let command = async {
@@ -246,7 +253,7 @@ impl Agent {
             self.executor.run(order, placement, stop.cancelled()).await
         };
 
-        let (verdict, forwarded) = tokio::join!(command, forward(&recording, to, &ended));
+        let (verdict, forwarded) = tokio::join!(command, forward_output(&recording, to, &ended));
         let mut ran = forwarded.and(verdict)?;
 
         if let Some((delivery, before)) = filled {
@@ -258,8 +265,8 @@ impl Agent {
 }
 
 /// Sends the output of a command as it grows, and the rest when it has `ended`.
-async fn forward(
-    recording: &Recording,
+async fn forward_output(
+    recording: &OutputRecording,
     to: &mut impl WireWriter,
     ended: &CancellationToken,
 ) -> Result<(), AttemptError> {
@@ -271,7 +278,7 @@ async fn forward(
                 let mut chunk = Vec::new();
                 match reader.take(CHUNK_BYTES as u64).read_to_end(&mut chunk) {
                     Ok(0) => break,
-                    Ok(_) => wire::send_with(to, Event::Output(stream), &chunk).await?,
+                    Ok(_) => wire::send_with_payload(to, Event::Output(stream), &chunk).await?,
                     Err(error) => {
                         return Err(AttemptError::OfMachine(format!(
                             "cannot read an output: {error}"

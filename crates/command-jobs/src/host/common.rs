@@ -13,13 +13,13 @@ use walkdir::WalkDir;
 /// How much of the files is copied for each task.
 const COPIED_BYTES_MAX: u64 = 4 << 20;
 
-pub(super) struct Common {
+pub(super) struct CommonFiles {
     root: PathBuf,
     /// Their paths start at the root. A folder comes before its content.
     entries: Vec<(PathBuf, Metadata)>,
 }
 
-impl Common {
+impl CommonFiles {
     pub(super) fn list(root: PathBuf) -> io::Result<Self> {
         let mut entries = Vec::new();
         for entry in WalkDir::new(&root).min_depth(1).sort_by_file_name() {
@@ -32,7 +32,7 @@ impl Common {
 
     /// Adds the files that `folder` lacks. It leaves out the paths that the task `returns`, so that
     /// an old file never passes for its result.
-    pub(super) fn add_to(&self, folder: &Path, returns: &[PathBuf]) -> io::Result<()> {
+    pub(super) fn add_missing_to(&self, folder: &Path, returns: &[PathBuf]) -> io::Result<()> {
         let mut budget = COPIED_BYTES_MAX;
         for (inner, found) in &self.entries {
             let original = self.root.join(inner);

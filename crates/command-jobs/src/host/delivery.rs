@@ -5,36 +5,38 @@ use std::sync::Arc;
 
 use althing_process::blocking;
 
-use super::made::{Inventory, Made, without_parents};
+use super::made::{MadeFiles, WorkspaceSnapshot, without_parents};
 use super::workspace::{Workspace, Workspaces};
-use crate::link::tree::{self, Fault};
+use crate::link::tree::{self, TransferError};
 use crate::link::wire::{self, WireWriter};
-use crate::protocol::{AttemptError, Completion, Event, Order};
+use crate::protocol::{AttemptError, Completion, Event, RunOrder};
 use crate::scratch;
 use crate::stored::{Kept, RestPolicy, Text};
 
-pub(super) struct Delivery<'a> {
+pub(super) struct FileDelivery<'a> {
     pub(super) workspaces: &'a Arc<Workspaces>,
     pub(super) workspace: &'a Workspace,
-    pub(super) order: &'a Order,
+    pub(super) order: &'a RunOrder,
     pub(super) policy: &'a RestPolicy,
 }
 
-impl Delivery<'_> {
+impl FileDelivery<'_> {
     /// `before` is what the workspace had when the command started.
     pub(super) async fn deliver(
         &self,
-        before: Inventory,
+        before: WorkspaceSnapshot,
         ran: &mut Completion,
         to: &mut impl WireWriter,
     ) -> Result<(), AttemptError> {
         let workspace = self.workspace.clone();
-        let mut made = blocking(move || before.changes(&workspace)).await;
+        let mut made = blocking(move || before.files_made_since(&workspace)).await;
 
         if ran.failure.is_none() && self.order.has_returns() {
             match self.send_returns(&made, ran, to).await {
-                Ok(returned) => made.forget(&returned),
-                Err(Fault::Unreadable(why)) => ran.failure = Some(format!("cannot return {why}")),
+                Ok(returned) => made.exclude(&returned),
+                Err(TransferError::Unreadable(why)) => {
+                    ran.failure = Some(format!("cannot return {why}"))
+                }
                 Err(_) => return Err(AttemptError::Lost),
             }
         }
@@ -42,7 +44,7 @@ impl Delivery<'_> {
         match self.policy {
             _ if made.files.is_empty() => {}
             RestPolicy::Discard => {}
-            RestPolicy::Keep => ran.output.kept = Some(self.keep(made).await?),
+            RestPolicy::Keep => ran.output.kept = Some(self.keep_unreturned(made).await?),
             RestPolicy::Return(_) => ran.output.kept = self.send_rest(made, to).await?,
         }
         Ok(())
@@ -50,12 +52,13 @@ impl Delivery<'_> {
 
     async fn send_returns(
         &self,
-        made: &Made,
+        made: &MadeFiles,
         ran: &mut Completion,
         to: &mut impl WireWriter,
-    ) -> Result<Vec<Text>, Fault> {
-        let matches = made.matches(&self.order.patterns).map_err(Fault::Unreadable)?;
-        let paths = self.order.returns_with(&matches);
+    ) -> Result<Vec<Text>, TransferError> {
+        let matches =
+            made.matching_paths(&self.order.patterns).map_err(TransferError::Unreadable)?;
+        let paths = self.order.paths_to_return(&matches);
         wire::send(to, Event::Files(matches)).await?;
 
         let folder = self.workspace.folder();
@@ -70,7 +73,7 @@ impl Delivery<'_> {
     /// Returns where the files stay, if one cannot travel.
     async fn send_rest(
         &self,
-        made: Made,
+        made: MadeFiles,
         to: &mut impl WireWriter,
     ) -> Result<Option<Kept>, AttemptError> {
         let leftovers = self.workspace.root.with_added_extension("rest");
@@ -83,14 +86,14 @@ impl Delivery<'_> {
             wire::send(to, Event::Rest).await?;
             match tree::send(to, &leftovers, &[Text::of_path(".")]).await {
                 Ok(()) => return Ok(None),
-                Err(Fault::Unreadable(_)) => {}
+                Err(TransferError::Unreadable(_)) => {}
                 Err(_) => return Err(AttemptError::Lost),
             }
         }
-        self.keep(made).await.map(Some)
+        self.keep_unreturned(made).await.map(Some)
     }
 
-    async fn keep(&self, made: Made) -> Result<Kept, AttemptError> {
+    async fn keep_unreturned(&self, made: MadeFiles) -> Result<Kept, AttemptError> {
         let count = made.files.len();
         let first = made.files[0].clone();
         if !self.workspaces.cleans_up() {

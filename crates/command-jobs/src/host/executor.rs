@@ -18,33 +18,33 @@ use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
 use super::Host;
-use super::admission::{Admission, Admitted};
-use super::feed::{Feed, write_feed};
+use super::admission::{TaskLimits, TaskPermits};
+use super::feed::{BlockStream, write_feed};
 use crate::needs::find_program;
-use crate::protocol::{AttemptError, AttemptResult, Completion, Order, Plan, Ready};
-use crate::recording::{Fault, Recording};
+use crate::protocol::{AttemptError, AttemptResult, Completion, HostCapacity, JobPlan, RunOrder};
+use crate::recording::{OutputRecording, RecordingError};
 use crate::resources::GPU_VARIABLE;
 use crate::sent::ChangeWatch;
 use crate::stored::{Output, rows};
 use crate::template::{Expanded, Template, Values};
 
 /// The number of last bytes of standard error that explain a failure.
-const STDERR_TAIL: usize = 8 << 10;
+const STDERR_TAIL_BYTES: usize = 8 << 10;
 /// A worker leaves if this many commands find no program before any command has.
 const NOT_FOUND_MAX: u32 = 3;
 /// The exit code of a shell that does not find a program.
-const NOT_FOUND: i32 = 127;
+const EXIT_CODE_NOT_FOUND: i32 = 127;
 /// The pause before a start is tried again, while other commands use up a resource.
-const RESOURCE_PAUSE: Duration = Duration::from_millis(100);
+const START_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long a program that has just arrived may count as open for writing. Another command that
 /// starts meanwhile holds it for a moment.
 const BUSY_PROGRAM_WAIT: Duration = Duration::from_secs(2);
 
 /// Runs the tasks of one job on this machine.
 pub(crate) struct Executor {
-    pub(crate) admission: Admission,
+    pub(crate) admission: TaskLimits,
     host: Arc<Host>,
-    pub(crate) plan: Plan,
+    pub(crate) plan: JobPlan,
     template: Template,
     environment: Vec<(String, OsString)>,
     /// `None` is this process's folder.
@@ -59,10 +59,10 @@ pub(crate) struct Executor {
 
 /// What one command has for itself.
 pub(crate) struct Placement<'a> {
-    pub(crate) admitted: &'a Admitted<'a>,
+    pub(crate) admitted: &'a TaskPermits<'a>,
     pub(crate) folder: Option<&'a Path>,
-    pub(crate) feed: Option<Feed<'a>>,
-    pub(crate) recording: &'a Recording,
+    pub(crate) feed: Option<BlockStream<'a>>,
+    pub(crate) recording: &'a OutputRecording,
 }
 
 /// Why a command was ended, unless its worker stops or its output cannot be kept.
@@ -76,11 +76,11 @@ impl Executor {
     /// in this process's folder, and not in the submitter's.
     pub(crate) async fn new(
         host: &Arc<Host>,
-        plan: Plan,
+        plan: JobPlan,
         copy: Option<Arc<ChangeWatch>>,
         keeps_folder: bool,
     ) -> Result<Self, String> {
-        let Plan { name, description, parameters, .. } = &plan;
+        let JobPlan { name, description, parameters, .. } = &plan;
         let is_unset =
             |name: &&String| name.contains(['=', '\0']) || std::env::var_os(name).is_none();
         if let Some(name) = parameters.variables.iter().find(is_unset) {
@@ -129,7 +129,7 @@ impl Executor {
             .filter(|variable| !has_gpus || variable.0 != GPU_VARIABLE);
 
         Ok(Self {
-            admission: Admission::new(host, &plan).await?,
+            admission: TaskLimits::new(host, &plan).await?,
             host: host.clone(),
             template: description.template(),
             environment: environment
@@ -144,8 +144,8 @@ impl Executor {
         })
     }
 
-    pub(crate) fn ready(&self) -> Ready {
-        Ready {
+    pub(crate) fn offered_capacity(&self) -> HostCapacity {
+        HostCapacity {
             name: self.host.settings.name.clone(),
             cores: self.admission.cores,
             slots: None,
@@ -157,12 +157,12 @@ impl Executor {
     /// Runs the command once, until it ends or `stop` resolves.
     pub(crate) async fn run(
         &self,
-        order: &Order,
+        order: &RunOrder,
         placement: Placement<'_>,
         stop: impl Future<Output = ()>,
     ) -> AttemptResult {
         let slot = self.host.tasks.add(self.plan.id, order.index + 1);
-        let command = self.command(order, &placement, slot.index as u32 + 1);
+        let command = self.build_command(order, &placement, slot.index as u32 + 1);
         let verdict =
             self.run_command(command.map_err(AttemptError::OfTask)?, placement, stop).await;
         self.require_same_copy().await?;
@@ -179,9 +179,9 @@ impl Executor {
         )))
     }
 
-    fn command(
+    fn build_command(
         &self,
-        order: &Order,
+        order: &RunOrder,
         placement: &Placement<'_>,
         slot: u32,
     ) -> Result<Command, String> {
@@ -229,7 +229,7 @@ impl Executor {
                 Some(Errno::TXTBSY) if began.elapsed() < BUSY_PROGRAM_WAIT => {}
                 _ => break finished,
             }
-            sleep(RESOURCE_PAUSE).await;
+            sleep(START_RETRY_PAUSE).await;
         };
 
         let mut output = Output {
@@ -244,20 +244,24 @@ impl Executor {
             Err(error) => {
                 let program = printable(command.as_std().get_program().as_bytes());
                 let reason = format!("cannot run `{program}`: {error}");
-                if !self.is_fault_of_input(&error) || self.count_not_found(Some(NOT_FOUND)) {
+                if !self.is_fault_of_input(&error)
+                    || self.count_not_found(Some(EXIT_CODE_NOT_FOUND))
+                {
                     return Err(AttemptError::OfMachine(reason));
                 }
-                output.exit_code = Some(NOT_FOUND);
+                output.exit_code = Some(EXIT_CODE_NOT_FOUND);
                 return Ok(Completion { output, failure: Some(reason), is_whole: true });
             }
         };
 
-        let recorded = recording.end(&finished.stderr);
+        let recorded = recording.append_stderr_tail(&finished.stderr);
         let is_whole = recorded.is_ok();
         let failure = match (recorded, cut) {
             (_, Some(Termination::NoInput(setback))) => return Err(setback),
-            (Err(Fault::OfTask(reason)), _) => Some(reason),
-            (Err(Fault::OfMachine(reason)), _) => return Err(AttemptError::OfMachine(reason)),
+            (Err(RecordingError::OfTask(reason)), _) => Some(reason),
+            (Err(RecordingError::OfMachine(reason)), _) => {
+                return Err(AttemptError::OfMachine(reason));
+            }
             (_, Some(Termination::TimeLimit(limit))) => {
                 Some(format!("the time limit of {} has passed", format_duration(limit)))
             }
@@ -273,16 +277,18 @@ impl Executor {
     async fn start(
         &self,
         command: &mut Command,
-        feed: Option<&mut Feed<'_>>,
-        recording: &Recording,
+        feed: Option<&mut BlockStream<'_>>,
+        recording: &OutputRecording,
         stop: impl Future<Output = ()>,
     ) -> io::Result<(Finished, Option<Termination>)> {
         let passes = (
             |bytes: &[u8]| recording.add_stdout(bytes),
             |bytes: &[u8]| recording.add_stderr(bytes),
         );
-        let captures =
-            [Capture::TailAndPass(0, &passes.0), Capture::TailAndPass(STDERR_TAIL, &passes.1)];
+        let captures = [
+            Capture::TailAndPass(0, &passes.0),
+            Capture::TailAndPass(STDERR_TAIL_BYTES, &passes.1),
+        ];
 
         let mut input = None;
         command.stdin(Stdio::null());
@@ -350,8 +356,8 @@ impl Executor {
             lines.flat_map(|line| line.split([' ', ':', '\'', '‘', '’'])).any(|word| word == *name)
         };
         let named = self.missing.iter().find(is_named);
-        if let Some(name) =
-            named.or_else(|| self.missing.first().filter(|_| status.code() == Some(NOT_FOUND)))
+        if let Some(name) = named
+            .or_else(|| self.missing.first().filter(|_| status.code() == Some(EXIT_CODE_NOT_FOUND)))
         {
             return Err(AttemptError::OfMachine(format!(
                 "cannot run `{name}`: there is no such program"
@@ -370,10 +376,10 @@ impl Executor {
     /// Counts an exit code. Returns whether too many commands, and all so far, found no program.
     fn count_not_found(&self, code: Option<i32>) -> bool {
         let count = |count: u32| {
-            Some(if code == Some(NOT_FOUND) { count.saturating_add(1) } else { u32::MAX })
+            Some(if code == Some(EXIT_CODE_NOT_FOUND) { count.saturating_add(1) } else { u32::MAX })
         };
         let before = self.not_found.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count);
-        code == Some(NOT_FOUND)
+        code == Some(EXIT_CODE_NOT_FOUND)
             && before.is_ok_and(|count| (NOT_FOUND_MAX..u32::MAX).contains(&count))
     }
 }

@@ -13,17 +13,17 @@ use futures_util::stream::BoxStream;
 use crate::link::wire::{self, CHUNK_BYTES, WireWriter};
 use crate::protocol::AttemptError;
 
-pub(crate) type Feed<'a> = BoxStream<'a, Result<Part, AttemptError>>;
+pub(crate) type BlockStream<'a> = BoxStream<'a, Result<BlockPart, AttemptError>>;
 
 /// A piece of a block: bytes in memory, or a range of a file.
-pub(crate) enum Part {
+pub(crate) enum BlockPart {
     Bytes(Vec<u8>),
     OfFile(Arc<File>, Range<u64>),
 }
 
 /// Closes the pipe only after the whole feed, so that a command never takes a part for all of it.
 pub(super) async fn write_feed(
-    input: &mut Option<(&mut Feed<'_>, Arc<PipeWriter>)>,
+    input: &mut Option<(&mut BlockStream<'_>, Arc<PipeWriter>)>,
 ) -> Result<(), AttemptError> {
     let Some((feed, pipe)) = input else { return Ok(()) };
     while let Some(part) = feed.try_next().await? {
@@ -37,15 +37,18 @@ pub(super) async fn write_feed(
 }
 
 /// An empty payload ends a block.
-pub(crate) async fn send(mut feed: Feed<'_>, to: &mut impl WireWriter) -> Result<(), AttemptError> {
+pub(crate) async fn send(
+    mut feed: BlockStream<'_>,
+    to: &mut impl WireWriter,
+) -> Result<(), AttemptError> {
     while let Some(part) = feed.try_next().await? {
         match part {
-            Part::Bytes(bytes) => wire::send_with(to, (), &bytes).await?,
-            Part::OfFile(file, range) => {
+            BlockPart::Bytes(bytes) => wire::send_with_payload(to, (), &bytes).await?,
+            BlockPart::OfFile(file, range) => {
                 for chunk in chunks(range) {
                     let file = file.clone();
-                    let bytes = blocking(move || read(&file, chunk)).await.map_err(unreadable)?;
-                    wire::send_with(to, (), &bytes).await?;
+                    let bytes = blocking(move || read(&file, chunk)).await.map_err(read_error)?;
+                    wire::send_with_payload(to, (), &bytes).await?;
                 }
             }
         }
@@ -53,10 +56,10 @@ pub(crate) async fn send(mut feed: Feed<'_>, to: &mut impl WireWriter) -> Result
     Ok(wire::send(to, ()).await?)
 }
 
-pub(super) fn receive(from: &mut impl wire::WireReader) -> Feed<'_> {
+pub(super) fn receive(from: &mut impl wire::WireReader) -> BlockStream<'_> {
     Box::pin(futures_util::stream::try_unfold(from, |from| async move {
-        let ((), bytes) = wire::receive_with(from).await?;
-        Ok((!bytes.is_empty()).then_some((Part::Bytes(bytes), from)))
+        let ((), bytes) = wire::receive_with_payload(from).await?;
+        Ok((!bytes.is_empty()).then_some((BlockPart::Bytes(bytes), from)))
     }))
 }
 
@@ -65,7 +68,7 @@ pub(crate) fn read(file: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
     file.read_exact_at(&mut bytes, range.start).map(|()| bytes)
 }
 
-impl Part {
+impl BlockPart {
     fn write_to(self, pipe: &PipeWriter) -> Result<(), AttemptError> {
         let write = |bytes: Vec<u8>| {
             (&mut &*pipe)
@@ -77,7 +80,7 @@ impl Part {
             Self::OfFile(file, range) => {
                 let rest =
                     range.start + althing_os::disk::splice(&file, range.clone(), pipe)..range.end;
-                chunks(rest).try_for_each(|chunk| write(read(&file, chunk).map_err(unreadable)?))
+                chunks(rest).try_for_each(|chunk| write(read(&file, chunk).map_err(read_error)?))
             }
         }
     }
@@ -87,6 +90,6 @@ pub(crate) fn chunks(Range { start, end }: Range<u64>) -> impl Iterator<Item = R
     (start..end).step_by(CHUNK_BYTES).map(move |at| at..end.min(at + CHUNK_BYTES as u64))
 }
 
-fn unreadable(error: io::Error) -> AttemptError {
+fn read_error(error: io::Error) -> AttemptError {
     AttemptError::OfSubmitter(format!("cannot read a block, as when its file has shrunk: {error}"))
 }

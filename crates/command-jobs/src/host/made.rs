@@ -18,15 +18,15 @@ use crate::stored::Text;
 const MATCHES_BYTES_MAX: usize = 64 << 10;
 
 /// The size and the time of each file of a workspace.
-pub(super) struct Inventory(BTreeMap<PathBuf, (u64, Option<SystemTime>)>);
+pub(super) struct WorkspaceSnapshot(BTreeMap<PathBuf, (u64, Option<SystemTime>)>);
 
 /// The paths start at the folder in which the command has run.
-pub(super) struct Made {
+pub(super) struct MadeFiles {
     folder: PathBuf,
     pub(super) files: Vec<Text>,
 }
 
-impl Inventory {
+impl WorkspaceSnapshot {
     pub(super) fn of(workspace: &Workspace) -> Self {
         // Python writes its cache beside each module that it imports.
         let counts = |entry: &DirEntry| entry.file_name() != PYTHON_CACHE;
@@ -39,21 +39,25 @@ impl Inventory {
     }
 
     /// Returns the files that have come or changed since this was taken.
-    pub(super) fn changes(&self, workspace: &Workspace) -> Made {
+    pub(super) fn files_made_since(&self, workspace: &Workspace) -> MadeFiles {
         let folder = workspace.folder();
         let now = Self::of(workspace).0.into_iter();
         let changed = now.filter(|(path, stamp)| self.0.get(path) != Some(stamp));
-        Made { files: changed.map(|(path, _)| relative_path(&path, &folder)).collect(), folder }
+        MadeFiles {
+            files: changed.map(|(path, _)| relative_path(&path, &folder)).collect(),
+            folder,
+        }
     }
 }
 
-impl Made {
+impl MadeFiles {
     /// Returns the files and folders that match. Fails with the reason why they cannot return.
-    pub(super) fn matches(&self, patterns: &[Pattern]) -> Result<Vec<Text>, String> {
+    pub(super) fn matching_paths(&self, patterns: &[Pattern]) -> Result<Vec<Text>, String> {
         let mut all = BTreeSet::new();
         for pattern in patterns {
             let files = self.files.iter();
-            let mut found = files.filter_map(|file| pattern.find_in(file.as_path())).peekable();
+            let mut found =
+                files.filter_map(|file| pattern.matching_ancestor(file.as_path())).peekable();
             found.peek().ok_or_else(|| format!("{pattern}: the task has made no such file"))?;
             all.extend(found);
         }
@@ -66,7 +70,7 @@ impl Made {
     }
 
     /// Leaves out these paths, and what lies below them.
-    pub(super) fn forget(&mut self, paths: &[Text]) {
+    pub(super) fn exclude(&mut self, paths: &[Text]) {
         let paths = BTreeSet::from_iter(paths.iter().map(Text::as_path));
         self.files.retain(|file| !file.as_path().ancestors().any(|folder| paths.contains(folder)));
     }

@@ -23,9 +23,9 @@ use althing_work::work::Worker;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::executor::{Executor, Placement};
-pub(crate) use self::feed::Feed;
+pub(crate) use self::feed::BlockStream;
 pub use self::reconnection::attach;
-pub(crate) use self::tasks::Tasks;
+pub(crate) use self::tasks::RunningTasks;
 use crate::link::{Link, Mode, standard_streams};
 use crate::resources::Declared;
 use crate::sent::FileSettings;
@@ -43,7 +43,7 @@ pub const AGENT_VERSION: &str = crate::protocol::VERSION;
 #[derive(Debug)]
 pub struct Host {
     pub(crate) settings: HostSettings,
-    pub(crate) tasks: Arc<Tasks>,
+    pub(crate) tasks: Arc<RunningTasks>,
     /// The number of commands that run.
     commands: AtomicU32,
 }
@@ -72,7 +72,7 @@ impl Host {
     #[compile_once]
     pub async fn serve_standard_streams(self: &Arc<Self>) -> io::Result<()> {
         let link = Link::over_standard_streams()?;
-        agent::serve(self, link, agent::Slots::OfSubmitter).await;
+        agent::serve(self, link, agent::SlotOwner::OfSubmitter).await;
         Ok(())
     }
 
@@ -91,7 +91,7 @@ impl Host {
 
         let superseded = CancellationToken::new();
         let work = async {
-            let listener = reconnection::take_over(job_socket).await;
+            let listener = reconnection::end_abandoned_worker(job_socket).await;
             let mut successor = None;
             let make_way = async {
                 successor = Some(
@@ -101,7 +101,7 @@ impl Host {
                 std::future::pending().await
             };
             tokio::select! {
-                _ = agent::serve(self, link, agent::Slots::OfSubmitter) => {}
+                _ = agent::serve(self, link, agent::SlotOwner::OfSubmitter) => {}
                 never = make_way => never,
             }
             // The successor binds the socket as soon as its connection closes.

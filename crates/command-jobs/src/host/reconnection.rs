@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, copy, split};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{sleep, timeout};
 
-use crate::link::{Break, End, Session, standard_streams};
+use crate::link::{Disconnect, LinkEnding, Session, standard_streams};
 
 /// After a closed connection, a host waits for a lease divided by this number. A killed submitter
 /// closes its connection too, and its commands must end before their leases do.
@@ -28,7 +28,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 /// Connects the standard streams to the session with this name. Fails if it has ended.
 #[compile_once]
 pub async fn attach(name: &str) -> io::Result<()> {
-    let socket = UnixStream::connect(path_of(name)).await?;
+    let socket = UnixStream::connect(socket_path(name)).await?;
     require_same_user(&socket)?;
 
     let (mut from_agent, mut to_agent) = socket.into_split();
@@ -41,8 +41,8 @@ pub async fn attach(name: &str) -> io::Result<()> {
 
 /// Ends the commands of the earlier worker at `job_socket`, if its submitter is silent, and waits
 /// for that. Returns the listener at which a later worker does the same.
-pub(super) async fn take_over(job_socket: &str) -> Option<Listener> {
-    if let Ok(mut earlier) = UnixStream::connect(path_of(job_socket)).await {
+pub(super) async fn end_abandoned_worker(job_socket: &str) -> Option<Listener> {
+    if let Ok(mut earlier) = UnixStream::connect(socket_path(job_socket)).await {
         let _ = timeout(TAKEOVER_TIMEOUT, earlier.read_u8()).await;
     }
     Listener::open(job_socket).ok()
@@ -72,12 +72,12 @@ pub(super) async fn keep_connected(
     grace: Duration,
 ) {
     let Ok(listener) = Listener::open(name) else {
-        return drop(session.carry(first).await);
+        return drop(session.use_connection(first).await);
     };
 
-    let mut next = listener.carry(&mut session, first, grace).await;
+    let mut next = listener.carry_until_replaced(&mut session, first, grace).await;
     while let Some(connection) = next {
-        next = listener.carry(&mut session, connection, grace).await;
+        next = listener.carry_until_replaced(&mut session, connection, grace).await;
     }
 }
 
@@ -88,26 +88,26 @@ pub(super) struct Listener {
 
 impl Listener {
     fn open(name: &str) -> io::Result<Self> {
-        let path = path_of(name);
+        let path = socket_path(name);
         Ok(Self { socket: UnixListener::bind(&path)?, path })
     }
 
     /// Returns the connection that follows this one.
-    async fn carry(
+    async fn carry_until_replaced(
         &self,
         session: &mut Session,
         connection: impl AsyncRead + AsyncWrite,
         grace: Duration,
     ) -> Option<UnixStream> {
         // The submitter can notice a break sooner than this side.
-        let Break { end, .. } = tokio::select! {
-            carried = session.carry(connection) => carried.err()?,
+        let Disconnect { end, .. } = tokio::select! {
+            carried = session.use_connection(connection) => carried.err()?,
             next = self.accept() => return Some(next),
         };
 
         let wait = match end {
-            End::Silent => grace,
-            End::Closed => grace.min(session.silence() / CLOSED_WAIT_DIVISOR),
+            LinkEnding::Silent => grace,
+            LinkEnding::Closed => grace.min(session.silence_limit() / CLOSED_WAIT_DIVISOR),
         };
         tokio::select! {
             next = timeout(wait, self.accept()) => next.ok(),
@@ -134,7 +134,7 @@ impl Drop for Listener {
     }
 }
 
-fn path_of(name: &str) -> PathBuf {
+fn socket_path(name: &str) -> PathBuf {
     format!("{LOCAL_SOCKET_PREFIX}althing-link-{name}").into()
 }
 

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
-pub(crate) struct Tasks {
+pub(crate) struct RunningTasks {
     /// The job and the number of the task in each slot.
     slots: Mutex<Vec<Option<(u32, u64)>>>,
     last_end: Mutex<Instant>,
@@ -16,17 +16,17 @@ pub(crate) struct Tasks {
 
 /// The lowest free slot, until it is dropped.
 pub(crate) struct Slot<'a> {
-    tasks: &'a Tasks,
+    tasks: &'a RunningTasks,
     pub(super) index: usize,
 }
 
-impl Default for Tasks {
+impl Default for RunningTasks {
     fn default() -> Self {
         Self { slots: Mutex::default(), last_end: Mutex::new(Instant::now()) }
     }
 }
 
-impl Tasks {
+impl RunningTasks {
     pub(crate) fn add(&self, job: u32, sequence: u64) -> Slot<'_> {
         let mut slots = self.slots.lock();
         let index = slots.iter().position(Option::is_none).unwrap_or(slots.len());
@@ -42,7 +42,7 @@ impl Tasks {
     }
 
     /// Resolves when no task has run for this time.
-    pub(crate) async fn idle_for(&self, time: Duration) {
+    pub(crate) async fn wait_until_idle_for(&self, time: Duration) {
         let is_empty = || self.slots.lock().iter().all(Option::is_none);
         let is_idle = || is_empty() && self.last_end.lock().elapsed() >= time;
         sleep(time).await;

@@ -11,13 +11,13 @@ use althing_process::blocking;
 use althing_share::share::stream::Receiver;
 use parking_lot::Mutex;
 
-use super::common::Common;
-use super::made::Inventory;
+use super::common::CommonFiles;
+use super::made::WorkspaceSnapshot;
 use crate::link::Stream;
-use crate::link::tree::{self, Durability, Fault};
+use crate::link::tree::{self, Durability, TransferError};
 use crate::link::wire::WireReader;
-use crate::protocol::{AttemptError, Order, Plan};
-use crate::scratch::{self, Scratch};
+use crate::protocol::{AttemptError, JobPlan, RunOrder};
+use crate::scratch::{self, ScratchFolder};
 use crate::sent::base;
 use crate::stored::Text;
 
@@ -25,7 +25,7 @@ use crate::stored::Text;
 pub(super) struct Workspaces {
     root: PathBuf,
     /// `None` if the folders stay.
-    scratch: Option<Scratch>,
+    scratch: Option<ScratchFolder>,
     /// The start of the name of a folder that stays.
     lasting_prefix: String,
     /// The folder for files that must outlast the scratch folder, once a task has left one.
@@ -33,7 +33,7 @@ pub(super) struct Workspaces {
     /// The submitter's working folder.
     start: PathBuf,
     /// The files of `--basefile` and `--send`.
-    common: Arc<Common>,
+    common: Arc<CommonFiles>,
 }
 
 #[derive(Clone)]
@@ -45,7 +45,7 @@ pub(super) struct Workspace {
 impl Workspaces {
     /// Receives the files that are `common` to all tasks.
     pub(super) async fn new(
-        plan: &Plan,
+        plan: &JobPlan,
         common: &[Text],
         sent: Option<PathBuf>,
         from: Option<(&mut Stream, &mut Receiver<Stream>)>,
@@ -57,7 +57,9 @@ impl Workspaces {
         let create = move || {
             let created = match kept_as {
                 Some(prefix) => scratch::private_folder(&parent, &prefix).map(|root| (root, None)),
-                None => Scratch::new(&parent).map(|scratch| (scratch.path.clone(), Some(scratch))),
+                None => {
+                    ScratchFolder::new(&parent).map(|scratch| (scratch.path.clone(), Some(scratch)))
+                }
             };
             created.map_err(|error| {
                 format!("cannot create a folder in {parent:?} (--tmpdir): {error}")
@@ -70,7 +72,7 @@ impl Workspaces {
 
         if let Some((control, receiver)) = from {
             for path in common.iter().map(Text::as_path) {
-                let fetched = base::fetch(control, receiver, shared.place(path)).await;
+                let fetched = base::fetch(control, receiver, shared.path_inside(path)).await;
                 fetched.map_err(|reason| format!("cannot get {path:?} (--basefile): {reason}"))?;
             }
         }
@@ -78,8 +80,10 @@ impl Workspaces {
         let complete = move || {
             fs::create_dir_all(shared.folder())?;
             // The cache can be on another disk, to which no hard link leads.
-            sent.map_or(Ok(()), |sent| Common::list(sent)?.add_to(&shared.folder(), &[]))?;
-            Common::list(shared.root)
+            sent.map_or(Ok(()), |sent| {
+                CommonFiles::list(sent)?.add_missing_to(&shared.folder(), &[])
+            })?;
+            CommonFiles::list(shared.root)
         };
         let common = blocking(complete).await.map_err(|error| {
             let disk = plan.parameters.scratch_folder();
@@ -115,22 +119,22 @@ impl Workspaces {
         Ok(lasting.insert(folder).clone())
     }
 
-    pub(super) fn named(&self, name: &str) -> Workspace {
+    pub(super) fn with_folder_name(&self, name: &str) -> Workspace {
         Workspace { root: self.root.join(name), start: self.start.clone() }
     }
 
     /// Receives a task's files, and adds the common ones. Returns all that it then has.
-    pub(super) async fn fill(
+    pub(super) async fn receive_task_files(
         &self,
         workspace: &Workspace,
-        order: &Order,
+        order: &RunOrder,
         from: &mut impl WireReader,
-    ) -> Result<Inventory, AttemptError> {
+    ) -> Result<WorkspaceSnapshot, AttemptError> {
         workspace.receive(&order.transfers, from).await?;
         let returns =
-            Vec::from_iter(order.returns.iter().map(|path| workspace.place(path.as_path())));
+            Vec::from_iter(order.returns.iter().map(|path| workspace.path_inside(path.as_path())));
         let searched =
-            order.patterns.iter().map(|pattern| workspace.place(&pattern.fixed_folder()));
+            order.patterns.iter().map(|pattern| workspace.path_inside(&pattern.fixed_folder()));
         let searched = Vec::from_iter(searched);
 
         let common = self.common.clone();
@@ -139,14 +143,14 @@ impl Workspaces {
             fs::create_dir_all(own.folder())?;
             returns.iter().filter_map(|path| path.parent()).try_for_each(fs::create_dir_all)?;
             searched.iter().try_for_each(fs::create_dir_all)?;
-            common.add_to(&own.root, &returns).map(|()| Inventory::of(&own))
+            common.add_missing_to(&own.root, &returns).map(|()| WorkspaceSnapshot::of(&own))
         };
 
-        blocking(prepare).await.map_err(|error| workspace.unwritable("its folders", &error))
+        blocking(prepare).await.map_err(|error| workspace.write_error("its folders", &error))
     }
 
     /// Removes the folder, unless the user keeps those in which a command `has_run`.
-    pub(super) async fn leave(&self, workspace: Workspace, has_run: bool) {
+    pub(super) async fn remove_unless_kept(&self, workspace: Workspace, has_run: bool) {
         if self.cleans_up() || !has_run {
             blocking(move || scratch::remove(&workspace.root)).await;
         }
@@ -156,7 +160,7 @@ impl Workspaces {
 impl Workspace {
     /// Returns where the command runs.
     pub(super) fn folder(&self) -> PathBuf {
-        self.place(Path::new(""))
+        self.path_inside(Path::new(""))
     }
 
     async fn receive(
@@ -164,18 +168,20 @@ impl Workspace {
         paths: &[Text],
         from: &mut impl WireReader,
     ) -> Result<(), AttemptError> {
-        let places = Vec::from_iter(paths.iter().map(|path| self.place(path.as_path())));
+        let places = Vec::from_iter(paths.iter().map(|path| self.path_inside(path.as_path())));
         tree::receive(from, &places, Durability::Temporary).await.map_err(|fault| match fault {
-            Fault::Link => AttemptError::Lost,
-            Fault::Unreadable(reason) => AttemptError::OfTask(format!("cannot transfer {reason}")),
-            Fault::Unwritable(at, error) => {
-                self.unwritable(&format!("{:?}", paths[at].as_path()), &error)
+            TransferError::Link => AttemptError::Lost,
+            TransferError::Unreadable(reason) => {
+                AttemptError::OfTask(format!("cannot transfer {reason}"))
+            }
+            TransferError::Unwritable(at, error) => {
+                self.write_error(&format!("{:?}", paths[at].as_path()), &error)
             }
         })
     }
 
     /// Returns the place of a submitter's path, which is always inside.
-    fn place(&self, path: &Path) -> PathBuf {
+    fn path_inside(&self, path: &Path) -> PathBuf {
         let mut inside = PathBuf::new();
         for part in self.start.join(path).components() {
             match part {
@@ -187,7 +193,7 @@ impl Workspace {
         self.root.join(inside)
     }
 
-    fn unwritable(&self, what: &str, error: &io::Error) -> AttemptError {
+    fn write_error(&self, what: &str, error: &io::Error) -> AttemptError {
         use io::ErrorKind::{AlreadyExists, InvalidFilename, IsADirectory, NotADirectory};
 
         let disk = self.root.ancestors().nth(2).unwrap_or(&self.root);

@@ -133,7 +133,7 @@ fn closing_quote(text: &str) -> Option<usize> {
 /// Fails on an input that lacks one of the `needed` columns, or has more than the header `names`.
 ///
 /// With `warn`, a missing column is empty instead, unless the first line has another separator.
-pub(super) fn require(
+pub(super) fn check_column_count(
     rows: Rows,
     needed: usize,
     names: Vec<String>,

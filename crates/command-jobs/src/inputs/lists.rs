@@ -21,8 +21,8 @@ const REPEATED_BYTES_MAX: usize = 256 << 20;
 pub(crate) const STDIN: &str = "-";
 
 /// An input with the number of its line in the first list.
-type Line = Result<(u64, Row), Invalid>;
-pub(super) type Rows = Box<dyn Iterator<Item = Line> + Send>;
+type NumberedInput = Result<(u64, Row), Invalid>;
+pub(super) type Rows = Box<dyn Iterator<Item = NumberedInput> + Send>;
 
 /// The lists of a command line. Those of one group are paired, and the groups are combined.
 #[derive(Debug)]
@@ -136,7 +136,7 @@ impl Sources {
 
                 let mut rows = list.open(reading, skips)?;
                 let separator = reading.separator;
-                let has_value = move |row: &Line| !is_blank(row, separator);
+                let has_value = move |row: &NumberedInput| !is_blank(row, separator);
                 if reading.has_header
                     && let Some((_, header)) = rows.find(has_value).transpose()?
                 {
@@ -152,12 +152,14 @@ impl Sources {
                     (false, false) => Box::new(rows.filter(has_value)),
                 });
             }
-            groups.extend(lists.into_iter().reduce(|left, right| pair(left, right, reading.warn)));
+            groups.extend(
+                lists.into_iter().reduce(|left, right| zip_lists(left, right, reading.warn)),
+            );
         }
 
         let mut groups = groups.into_iter();
         let first = groups.next().expect("there is a list");
-        let join = if reading.links_all { pair_repeating } else { combine };
+        let join = if reading.links_all { pair_repeating } else { cartesian_product };
         let rows = groups.try_fold(first, join)?;
         let separator = reading.separator;
         Ok((names, Box::new(rows.filter(move |row| !is_blank(row, separator)))))
@@ -217,7 +219,7 @@ impl List {
     }
 }
 
-fn is_blank(line: &Line, separator: Separator) -> bool {
+fn is_blank(line: &NumberedInput, separator: Separator) -> bool {
     let is_text = separator != Separator::Byte(0);
     let is_blank = |value: &Vec<u8>| if is_text { value.trim_ascii() } else { value }.is_empty();
     line.as_ref().is_ok_and(|(_, row)| row.iter().all(is_blank))
@@ -225,7 +227,10 @@ fn is_blank(line: &Line, separator: Separator) -> bool {
 
 /// Leaves out the blank lines at the end. A series of blank lines elsewhere is repeated from one of
 /// them, which keeps memory constant.
-fn without_trailing_blanks(rows: Rows, is_blank: impl Fn(&Line) -> bool + Send + 'static) -> Rows {
+fn without_trailing_blanks(
+    rows: Rows,
+    is_blank: impl Fn(&NumberedInput) -> bool + Send + 'static,
+) -> Rows {
     let mut rows = rows.fuse();
     let mut blanks = repeat_n(None, 0);
     let mut after_blanks = None;
@@ -271,7 +276,7 @@ fn require_one_value(word: &[u8]) -> Result<(), Invalid> {
 }
 
 /// Pairs two lists until the shorter one ends.
-fn pair(mut left: Rows, mut right: Rows, warn: Warn) -> Rows {
+fn zip_lists(mut left: Rows, mut right: Rows, warn: Warn) -> Rows {
     let pairs = std::iter::from_fn(move || match (left.next(), right.next()) {
         (Some(Err(failure)), _) | (_, Some(Err(failure))) => Some(Err(failure)),
         (Some(Ok((number, left))), Some(Ok((_, right)))) => {
@@ -300,7 +305,7 @@ fn pair_repeating(left: Rows, right: Rows) -> Result<Rows, Invalid> {
 }
 
 /// Returns every combination. The right list changes fastest.
-fn combine(left: Rows, right: Rows) -> Result<Rows, Invalid> {
+fn cartesian_product(left: Rows, right: Rows) -> Result<Rows, Invalid> {
     let right: std::sync::Arc<[Row]> = load(right)?.into();
     Ok(Box::new(left.flat_map(move |left| {
         let right = right.clone();

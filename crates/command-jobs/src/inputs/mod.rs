@@ -140,7 +140,7 @@ impl Reader {
         // A table has all its columns in each line. Other lines can leave out their last ones.
         let may_be_short = has_columns && !has_header && self.quotes != Quotes::Csv;
         let warn = may_be_short.then_some(self.warn);
-        let rows = columns::require(rows, template.columns, syntax.names, warn);
+        let rows = columns::check_column_count(rows, template.columns, syntax.names, warn);
 
         let (sender, receiver) = mpsc::channel(BUFFERED_MAX);
         std::thread::spawn(move || {

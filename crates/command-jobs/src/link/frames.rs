@@ -12,20 +12,20 @@ use tokio::io::{
 };
 use tokio::time::timeout;
 
-use super::{End, State};
+use super::{LinkEnding, State};
 
 pub(super) const BYTES_MAX: usize = 64 << 10;
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(super) async fn carry(
+pub(super) async fn carry_frames(
     plain: DuplexStream,
     connection: impl AsyncRead + AsyncWrite,
     state: &State,
-) -> End {
+) -> LinkEnding {
     let (outgoing, incoming) = split(plain);
     let (reader, writer) = split(connection);
     let Err(error) = tokio::try_join!(send(outgoing, writer), receive(reader, incoming, state));
-    if error.kind() == io::ErrorKind::TimedOut { End::Silent } else { End::Closed }
+    if error.kind() == io::ErrorKind::TimedOut { LinkEnding::Silent } else { LinkEnding::Closed }
 }
 
 async fn send(
@@ -55,7 +55,7 @@ async fn receive(
     let mut from = BufReader::with_capacity(2 * BYTES_MAX, from);
     let mut buffer = vec![0; BYTES_MAX + 1];
     loop {
-        let limit = state.silence();
+        let limit = state.silence_limit();
         let count = timeout(limit, from.read_u32()).await?? as usize;
         let frame = buffer.get_mut(..=count).ok_or(io::ErrorKind::InvalidData)?;
         read_with_progress(&mut from, frame, limit).await?;

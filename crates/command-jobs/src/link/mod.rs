@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 pub(crate) use yamux::Mode;
 
-pub(crate) use self::session::{Break, Session};
+pub(crate) use self::session::{Disconnect, Session};
 
 /// The number of tasks that run over one link.
 pub(crate) const TASKS_MAX: u32 = 1024;
@@ -31,7 +31,7 @@ pub(crate) const TASKS_MAX: u32 = 1024;
 const STREAMS_MAX: usize = 3 * TASKS_MAX as usize + 8;
 /// The least silence that can break a link, and the limit that holds until both sides have agreed
 /// on one.
-const SILENCE: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(60));
+const SILENCE_LIMIT_MIN: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(60));
 
 pub(crate) type Stream = Compat<yamux::Stream>;
 
@@ -40,7 +40,7 @@ pub(crate) type Stream = Compat<yamux::Stream>;
 pub(crate) struct Link {
     openings: mpsc::Sender<oneshot::Sender<Stream>>,
     accepted: tokio::sync::Mutex<mpsc::Receiver<Stream>>,
-    end: watch::Receiver<Option<End>>,
+    end: watch::Receiver<Option<LinkEnding>>,
     state: Arc<State>,
     is_resumable: bool,
     driver: AbortOnDropHandle<()>,
@@ -58,7 +58,7 @@ struct State {
 
 /// How a link has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum LinkEnding {
     Closed,
     Silent,
 }
@@ -71,7 +71,9 @@ impl Link {
         let (near, far) = tokio::io::duplex(2 * frames::BYTES_MAX);
         let state = State::new();
         let shared = state.clone();
-        Self::over(near, mode, state, async move { frames::carry(far, connection, &shared).await })
+        Self::multiplexed_over(near, mode, state, async move {
+            frames::carry_frames(far, connection, &shared).await
+        })
     }
 
     /// Returns a link that outlasts its connections, and the session that takes those.
@@ -79,14 +81,17 @@ impl Link {
         let (near, far) = tokio::io::duplex(2 * frames::BYTES_MAX);
         let state = State::new();
         let session = Session::new(far, state.clone());
-        (Self { is_resumable: true, ..Self::over(near, mode, state, pending()) }, session)
+        (
+            Self { is_resumable: true, ..Self::multiplexed_over(near, mode, state, pending()) },
+            session,
+        )
     }
 
-    fn over(
+    fn multiplexed_over(
         plain: DuplexStream,
         mode: Mode,
         state: Arc<State>,
-        carry: impl Future<Output = End> + Send + 'static,
+        carry: impl Future<Output = LinkEnding> + Send + 'static,
     ) -> Self {
         let (openings, wanted) = mpsc::channel(1);
         let (accepting, accepted) = mpsc::channel(STREAMS_MAX);
@@ -97,7 +102,7 @@ impl Link {
             let _closing = closing;
             let end = tokio::select! {
                 end = carry => end,
-                () = multiplex(plain, mode, wanted, accepting) => End::Closed,
+                () = multiplex(plain, mode, wanted, accepting) => LinkEnding::Closed,
             };
             ended.send_replace(Some(end));
         }));
@@ -105,7 +110,7 @@ impl Link {
     }
 
     /// Returns both ends of a link within this process.
-    pub(crate) fn pair() -> (Self, Self) {
+    pub(crate) fn in_process_pair() -> (Self, Self) {
         let (client, server) = tokio::io::duplex(2 * frames::BYTES_MAX);
         (Self::new(client, Mode::Client), Self::new(server, Mode::Server))
     }
@@ -125,12 +130,12 @@ impl Link {
     }
 
     /// Sets how long the other side may send nothing.
-    pub(crate) fn set_silence(&self, silence: Duration) {
-        *self.state.silence.lock() = silence.max(SILENCE.0);
+    pub(crate) fn set_silence_limit(&self, silence: Duration) {
+        *self.state.silence.lock() = silence.max(SILENCE_LIMIT_MIN.0);
     }
 
-    pub(crate) fn silence(&self) -> Duration {
-        self.state.silence()
+    pub(crate) fn silence_limit(&self) -> Duration {
+        self.state.silence_limit()
     }
 
     pub(crate) async fn open(&self) -> io::Result<Stream> {
@@ -144,11 +149,11 @@ impl Link {
         self.accepted.lock().await.recv().await.ok_or_else(|| io::ErrorKind::BrokenPipe.into())
     }
 
-    pub(crate) fn ended(&self) -> impl Future<Output = End> + Send + use<> {
+    pub(crate) fn ended(&self) -> impl Future<Output = LinkEnding> + Send + use<> {
         let mut end = self.end.clone();
         async move {
             let told = end.wait_for(Option::is_some).await.ok().and_then(|end| *end);
-            told.unwrap_or(End::Closed)
+            told.unwrap_or(LinkEnding::Closed)
         }
     }
 
@@ -160,14 +165,14 @@ impl Link {
 impl State {
     fn new() -> Arc<Self> {
         Arc::new(Self {
-            silence: Mutex::new(SILENCE.1),
+            silence: Mutex::new(SILENCE_LIMIT_MIN.1),
             heard_at: Mutex::default(),
             is_cut: AtomicBool::new(false),
             closed: CancellationToken::new(),
         })
     }
 
-    fn silence(&self) -> Duration {
+    fn silence_limit(&self) -> Duration {
         *self.silence.lock()
     }
 }

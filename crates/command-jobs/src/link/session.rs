@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::frames::{BYTES_MAX, HEARTBEAT_INTERVAL, read_with_progress};
-use super::{End, State};
+use super::{LinkEnding, State};
 
 const HEADER_BYTES: usize = 24;
 /// The length that says that the link is closed, so that the other side waits for no further
@@ -36,13 +36,13 @@ const FRAMES_PER_RECEIPT: u64 = 16;
 pub(crate) struct Session {
     outgoing: Outgoing,
     incoming: Incoming,
-    counts: Counts,
+    counts: ReceiveProgress,
     state: Arc<State>,
 }
 
 /// How a connection has broken.
-pub(crate) struct Break {
-    pub(crate) end: End,
+pub(crate) struct Disconnect {
+    pub(crate) end: LinkEnding,
     /// Whether the other side has sent anything over it.
     pub(crate) was_answered: bool,
 }
@@ -63,7 +63,7 @@ struct Incoming {
 
 /// What the receiving half tells the sending half.
 #[derive(Default)]
-struct Counts {
+struct ReceiveProgress {
     received: AtomicU64,
     confirmed: AtomicU64,
     wake: Notify,
@@ -75,16 +75,16 @@ impl Session {
         Self {
             outgoing: Outgoing { plain: from, kept: VecDeque::new(), first: 0, kept_bytes: 0 },
             incoming: Incoming { plain: to, rest: Cursor::default() },
-            counts: Counts::default(),
+            counts: ReceiveProgress::default(),
             state,
         }
     }
 
     /// Uses a connection until either side closes the link. It can be cancelled.
-    pub(crate) async fn carry(
+    pub(crate) async fn use_connection(
         &mut self,
         connection: impl AsyncRead + AsyncWrite,
-    ) -> Result<(), Break> {
+    ) -> Result<(), Disconnect> {
         let Self { outgoing, incoming, counts, state } = self;
         let (reader, writer) = split(connection);
         let heard_before = *state.heard_at.lock();
@@ -103,10 +103,10 @@ impl Session {
 
         state.is_cut.store(true, Ordering::Relaxed);
         let heard_at = state.heard_at.lock().filter(|time| Some(*time) != heard_before);
-        let has_slept = heard_at.is_some_and(|time| clock::since(time) > state.silence());
+        let has_slept = heard_at.is_some_and(|time| clock::since(time) > state.silence_limit());
         let is_silent = has_slept || error.kind() == io::ErrorKind::TimedOut;
-        Err(Break {
-            end: if is_silent { End::Silent } else { End::Closed },
+        Err(Disconnect {
+            end: if is_silent { LinkEnding::Silent } else { LinkEnding::Closed },
             was_answered: heard_at.is_some(),
         })
     }
@@ -122,13 +122,17 @@ impl Session {
         move || state.heard_at.lock().is_none_or(|time| clock::since(time) > MISSED_HEARTBEATS_TIME)
     }
 
-    pub(crate) fn silence(&self) -> Duration {
-        self.state.silence()
+    pub(crate) fn silence_limit(&self) -> Duration {
+        self.state.silence_limit()
     }
 }
 
 impl Outgoing {
-    async fn send(&mut self, mut to: impl AsyncWrite + Unpin, counts: &Counts) -> io::Result<()> {
+    async fn send(
+        &mut self,
+        mut to: impl AsyncWrite + Unpin,
+        counts: &ReceiveProgress,
+    ) -> io::Result<()> {
         for frame in &self.kept {
             to.write_all(frame).await?;
         }
@@ -136,7 +140,7 @@ impl Outgoing {
         let mut buffer = vec![0; BYTES_MAX];
         let mut count = 0;
         loop {
-            let frame = self.frame(count as u64, &buffer[..count], counts);
+            let frame = self.encode_frame(count as u64, &buffer[..count], counts);
             if count == 0 {
                 to.write_all(&frame).await?;
             } else {
@@ -156,11 +160,11 @@ impl Outgoing {
             };
         }
 
-        to.write_all(&self.frame(CLOSE_MARK, &[], counts)).await?;
+        to.write_all(&self.encode_frame(CLOSE_MARK, &[], counts)).await?;
         to.flush().await
     }
 
-    fn frame(&self, length: u64, payload: &[u8], counts: &Counts) -> Vec<u8> {
+    fn encode_frame(&self, length: u64, payload: &[u8], counts: &ReceiveProgress) -> Vec<u8> {
         let number = self.first + self.kept.len() as u64;
         let received = counts.received.load(Ordering::Relaxed);
         [&length.to_be_bytes()[..], &number.to_be_bytes(), &received.to_be_bytes(), payload]
@@ -181,7 +185,7 @@ impl Incoming {
     async fn receive(
         &mut self,
         from: impl AsyncRead + Unpin,
-        counts: &Counts,
+        counts: &ReceiveProgress,
         state: &State,
     ) -> io::Result<()> {
         let mut from = BufReader::with_capacity(2 * (HEADER_BYTES + BYTES_MAX), from);
@@ -191,7 +195,7 @@ impl Incoming {
             let _ = self.plain.write_all_buf(&mut self.rest).await;
 
             let mut header = [0; HEADER_BYTES];
-            read_with_progress(&mut from, &mut header, state.silence()).await?;
+            read_with_progress(&mut from, &mut header, state.silence_limit()).await?;
             let [length, number, confirmed] =
                 std::array::from_fn(|at| u64::from_be_bytes(header.as_chunks().0[at]));
             let expected = counts.received.load(Ordering::Relaxed);
@@ -203,7 +207,7 @@ impl Incoming {
             }
 
             let mut payload = vec![0; length as usize];
-            read_with_progress(&mut from, &mut payload, state.silence()).await?;
+            read_with_progress(&mut from, &mut payload, state.silence_limit()).await?;
             *state.heard_at.lock() = Some(clock::now());
             state.is_cut.store(false, Ordering::Relaxed);
             counts.confirmed.fetch_max(confirmed, Ordering::Relaxed);
@@ -240,7 +244,8 @@ mod tests {
                 _ = copy(&mut from_far, &mut to_near) => {}
             }
         };
-        let (near, far, ()) = tokio::join!(near.carry(near_end), far.carry(far_end), wire);
+        let (near, far, ()) =
+            tokio::join!(near.use_connection(near_end), far.use_connection(far_end), wire);
         near.is_ok() && far.is_ok()
     }
 

@@ -23,7 +23,7 @@ pub(crate) const STAGING_PREFIX: &str = ".althing-run-";
 
 /// Why a tree has not arrived.
 #[derive(Debug)]
-pub(crate) enum Fault {
+pub(crate) enum TransferError {
     Link,
     /// The sender cannot read it.
     Unreadable(String),
@@ -56,7 +56,7 @@ struct Entry {
     modified: Duration,
 }
 
-impl From<io::Error> for Fault {
+impl From<io::Error> for TransferError {
     fn from(_: io::Error) -> Self {
         Self::Link
     }
@@ -76,7 +76,7 @@ pub(crate) async fn send(
     to: &mut impl WireWriter,
     folder: &Path,
     roots: &[Text],
-) -> Result<(), Fault> {
+) -> Result<(), TransferError> {
     send_skipping(to, folder, roots, |_| false).await
 }
 
@@ -86,10 +86,10 @@ pub(crate) async fn send_skipping(
     folder: &Path,
     roots: &[Text],
     mut skips: impl FnMut(&Path) -> bool,
-) -> Result<(), Fault> {
+) -> Result<(), TransferError> {
     for (root, name) in roots.iter().enumerate() {
         let sent = send_root(to, folder, root, name.as_path(), &mut skips).await;
-        if let Err(Fault::Unreadable(reason)) = &sent {
+        if let Err(TransferError::Unreadable(reason)) = &sent {
             wire::send(to, Message::Unreadable(reason.clone())).await?;
         }
         sent?;
@@ -102,18 +102,18 @@ pub(crate) async fn receive(
     from: &mut impl WireReader,
     roots: &[PathBuf],
     durability: Durability,
-) -> Result<(), Fault> {
+) -> Result<(), TransferError> {
     loop {
         let entry = match wire::receive(from).await? {
             Message::Entry(entry) => entry,
             Message::End => return Ok(()),
-            Message::Unreadable(reason) => return Err(Fault::Unreadable(reason)),
-            Message::Data => return Err(Fault::Link),
+            Message::Unreadable(reason) => return Err(TransferError::Unreadable(reason)),
+            Message::Data => return Err(TransferError::Link),
         };
 
-        let mut path = roots.get(entry.root).ok_or(Fault::Link)?.clone();
+        let mut path = roots.get(entry.root).ok_or(TransferError::Link)?.clone();
         for part in entry.below.as_path().components() {
-            let Component::Normal(name) = part else { return Err(Fault::Link) };
+            let Component::Normal(name) = part else { return Err(TransferError::Link) };
             path.push(name);
         }
 
@@ -127,10 +127,13 @@ async fn send_root(
     root: usize,
     name: &Path,
     mut skips: impl FnMut(&Path) -> bool,
-) -> Result<(), Fault> {
+) -> Result<(), TransferError> {
     let start = folder.join(name);
     let unreadable = |path: &Path, error: io::Error| {
-        Fault::Unreadable(format!("{:?}: {error}", path.strip_prefix(folder).unwrap_or(path)))
+        TransferError::Unreadable(format!(
+            "{:?}: {error}",
+            path.strip_prefix(folder).unwrap_or(path)
+        ))
     };
     let is_wanted = |entry: &walkdir::DirEntry| !is_staging(entry.file_name());
     let mut walk = WalkDir::new(&start).follow_links(true).into_iter().filter_entry(is_wanted);
@@ -161,7 +164,7 @@ async fn send_root(
             let opened = opened.clone();
             let chunk = blocking(move || read_chunk(&opened.0, &opened.1)).await;
             let chunk = chunk.map_err(|error| unreadable(&path, error))?;
-            wire::send_with(to, Message::Data, &chunk).await?;
+            wire::send_with_payload(to, Message::Data, &chunk).await?;
             has_more = !chunk.is_empty();
         }
     }
@@ -203,9 +206,9 @@ async fn receive_entry(
     path: PathBuf,
     Entry { root, is_folder, mode, modified, .. }: Entry,
     durability: Durability,
-) -> Result<(), Fault> {
-    let unwritable = |error| Fault::Unwritable(root, error);
-    let parent = path.parent().ok_or(Fault::Link)?.to_owned();
+) -> Result<(), TransferError> {
+    let unwritable = |error| TransferError::Unwritable(root, error);
+    let parent = path.parent().ok_or(TransferError::Link)?.to_owned();
     let mut file = blocking(move || create(&path, is_folder)).await.map_err(unwritable)?;
 
     if !is_folder {
@@ -230,11 +233,11 @@ async fn receive_entry(
     blocking(finish).await.map_err(unwritable)
 }
 
-async fn receive_chunk(from: &mut impl WireReader) -> Result<Option<Vec<u8>>, Fault> {
-    match wire::receive_with(from).await? {
+async fn receive_chunk(from: &mut impl WireReader) -> Result<Option<Vec<u8>>, TransferError> {
+    match wire::receive_with_payload(from).await? {
         (Message::Data, chunk) => Ok(Some(chunk).filter(|chunk| !chunk.is_empty())),
-        (Message::Unreadable(reason), _) => Err(Fault::Unreadable(reason)),
-        _ => Err(Fault::Link),
+        (Message::Unreadable(reason), _) => Err(TransferError::Unreadable(reason)),
+        _ => Err(TransferError::Link),
     }
 }
 

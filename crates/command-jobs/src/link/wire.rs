@@ -18,10 +18,10 @@ pub(crate) trait WireWriter: AsyncWrite + Send + Unpin {}
 impl<T: AsyncWrite + Send + Unpin> WireWriter for T {}
 
 pub(crate) async fn send(to: &mut impl WireWriter, message: impl Serialize) -> io::Result<()> {
-    send_with(to, message, &[]).await
+    send_with_payload(to, message, &[]).await
 }
 
-pub(crate) async fn send_with(
+pub(crate) async fn send_with_payload(
     to: &mut impl WireWriter,
     message: impl Serialize,
     payload: &[u8],
@@ -33,15 +33,15 @@ pub(crate) async fn send_with(
 }
 
 pub(crate) async fn receive<T: DeserializeOwned>(from: &mut impl WireReader) -> io::Result<T> {
-    Ok(receive_with(from).await?.0)
+    Ok(receive_with_payload(from).await?.0)
 }
 
-pub(crate) async fn receive_with<T: DeserializeOwned>(
+pub(crate) async fn receive_with_payload<T: DeserializeOwned>(
     from: &mut impl WireReader,
 ) -> io::Result<(T, Vec<u8>)> {
     let lengths = [from.read_u32().await? as usize, from.read_u32().await? as usize];
     if lengths.iter().any(|length| *length > PART_BYTES_MAX) {
-        return Err(unexpected());
+        return Err(unexpected_message());
     }
     let [mut json, mut payload] = lengths.map(|length| vec![0; length]);
     from.read_exact(&mut json).await?;
@@ -49,6 +49,6 @@ pub(crate) async fn receive_with<T: DeserializeOwned>(
     Ok((serde_json::from_slice(&json)?, payload))
 }
 
-pub(crate) fn unexpected() -> io::Error {
+pub(crate) fn unexpected_message() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the other side does not follow the protocol")
 }

@@ -21,8 +21,8 @@ use tokio::sync::mpsc;
 
 use super::compression;
 use super::cutter::{Cutter, Fill, Records};
-use super::window::Window;
-use crate::host::feed::{Feed, Part, read};
+use super::window::BlockWindow;
+use crate::host::feed::{BlockPart, BlockStream, read};
 use crate::inputs::{Inputs, STDIN, from_channel};
 use crate::protocol::AttemptError;
 use crate::stored::{Input, Text};
@@ -31,13 +31,13 @@ use crate::{Invalid, Warn};
 /// How long the end of a stream waits for a signal. Ctrl-C also ends the program that writes the
 /// stream, and the run must not take the cut stream for whole: its last block would differ from
 /// that of a second run.
-const SIGNAL_DELAY: Duration = Duration::from_millis(200);
+const SIGNAL_WAIT_AT_END: Duration = Duration::from_millis(200);
 const HEADER_BYTES_MAX: usize = 16 << 20;
 const START_BYTES_MAX: usize = 64 << 10;
 /// The last bytes of a file tell one that has grown from one that is written anew.
 const TAIL_BYTES: u64 = 4096;
 /// The number of blocks that wait for their submission: of a stream, and of files.
-const BUFFERED_MAX: (usize, usize) = (16, 1000);
+const QUEUED_BLOCKS_MAX: (usize, usize) = (16, 1000);
 
 /// How data is cut.
 pub struct Splitting {
@@ -62,7 +62,7 @@ pub enum BlockSize {
 pub struct Blocks {
     splitting: Splitting,
     sources: Vec<Arc<InputData>>,
-    pub(super) window: Window,
+    pub(super) window: BlockWindow,
     /// The size for [`BlockSize::Count`]. A job keeps it, also if it continues on other machines.
     pub(super) share: OnceLock<u64>,
     large_record: Once,
@@ -86,7 +86,7 @@ struct Stamp {
     tail: Vec<u8>,
 }
 
-type Emit<'a> = &'a dyn Fn(Range<u64>, u32) -> io::Result<()>;
+type OnBlock<'a> = &'a dyn Fn(Range<u64>, u32) -> io::Result<()>;
 
 impl Blocks {
     pub fn open(paths: Vec<PathBuf>, splitting: Splitting) -> Result<Self, Invalid> {
@@ -102,7 +102,7 @@ impl Blocks {
         Ok(Self {
             splitting,
             sources,
-            window: Window::default(),
+            window: BlockWindow::default(),
             share: OnceLock::new(),
             large_record: Once::new(),
         })
@@ -134,9 +134,9 @@ impl Blocks {
 
     /// Starts to cut the data, and returns the inputs of the tasks. The blocks of a stream wait in
     /// files, except those of `finished` tasks. With `None`, none is kept.
-    pub(super) fn cut(self: Arc<Self>, finished: Option<HashSet<u64>>) -> Inputs {
+    pub(super) fn start_cutting(self: Arc<Self>, finished: Option<HashSet<u64>>) -> Inputs {
         let (sender, receiver) =
-            mpsc::channel(if self.is_stream() { BUFFERED_MAX.0 } else { BUFFERED_MAX.1 });
+            mpsc::channel(if self.is_stream() { QUEUED_BLOCKS_MAX.0 } else { QUEUED_BLOCKS_MAX.1 });
         std::thread::spawn(move || {
             for source in &self.sources {
                 let emit = |Range { start, end }, checksum| {
@@ -167,13 +167,17 @@ impl Blocks {
     }
 
     /// Returns the header and the block of a task.
-    pub(super) fn feed(&self, index: u64, input: &Input) -> Result<Feed<'static>, AttemptError> {
+    pub(super) fn stream_block(
+        &self,
+        index: u64,
+        input: &Input,
+    ) -> Result<BlockStream<'static>, AttemptError> {
         let gone = || {
             AttemptError::OfTask(
                 "its block is gone; repeat the command with --resume-failed".into(),
             )
         };
-        let (source, mut range) = self.find(input).ok_or_else(gone)?;
+        let (source, mut range) = self.locate_block(input).ok_or_else(gone)?;
         let header = source.header.get().ok_or_else(gone)?.clone();
 
         let mut file = source.file.clone();
@@ -183,9 +187,10 @@ impl Blocks {
             range = 0..size;
         }
 
-        let header = (!header.is_empty()).then_some(Some(Part::Bytes(header)));
+        let header = (!header.is_empty()).then_some(Some(BlockPart::Bytes(header)));
         // The last step checks the file once more, before the command sees the end of its input.
-        let steps = stream::iter(header.into_iter().chain([Some(Part::OfFile(file, range)), None]));
+        let steps =
+            stream::iter(header.into_iter().chain([Some(BlockPart::OfFile(file, range)), None]));
 
         let check = move |part| {
             let source = source.clone();
@@ -199,7 +204,7 @@ impl Blocks {
         Ok(steps.filter_map(check).boxed())
     }
 
-    fn find(&self, input: &Input) -> Option<(Arc<InputData>, Range<u64>)> {
+    fn locate_block(&self, input: &Input) -> Option<(Arc<InputData>, Range<u64>)> {
         let [path, range, _] = &input.first()?[..] else { return None };
         let source = self.sources.iter().find(|source| source.path == path.as_path())?;
         let (start, end) = str::from_utf8(&range.0).ok()?.split_once('-')?;
@@ -210,7 +215,7 @@ impl Blocks {
         &self,
         source: &InputData,
         finished: Option<&HashSet<u64>>,
-        emit: Emit<'_>,
+        emit: OnBlock<'_>,
     ) -> io::Result<()> {
         let start = source.start.get().map_or(&[][..], Vec::as_slice);
         let mut cutter = Cutter::new(start.chain(&*source.file));
@@ -224,7 +229,7 @@ impl Blocks {
 
             let mut checksum = crc32c(header);
             let mut size = 0;
-            cutter.next_block(&self.splitting.records, self.fill(), |part| {
+            cutter.next_block(&self.splitting.records, self.full_block_rule(), |part| {
                 file.iter().try_for_each(|file| self.window.write(file, part, size))?;
                 checksum = crc32c_append(checksum, part);
                 size += part.len() as u64;
@@ -232,7 +237,7 @@ impl Blocks {
             })?;
 
             if cutter.has_ended() {
-                std::thread::sleep(SIGNAL_DELAY);
+                std::thread::sleep(SIGNAL_WAIT_AT_END);
             }
             if size == 0 {
                 break;
@@ -254,7 +259,7 @@ impl Blocks {
         Ok(())
     }
 
-    fn cut_file(&self, source: &InputData, stamp: &Stamp, emit: Emit<'_>) -> io::Result<()> {
+    fn cut_file(&self, source: &InputData, stamp: &Stamp, emit: OnBlock<'_>) -> io::Result<()> {
         let records = &self.splitting.records;
         let from = |at: u64| {
             (&*source.file).seek(SeekFrom::Start(at)).map(|_| (&*source.file).take(stamp.size - at))
@@ -267,7 +272,7 @@ impl Blocks {
         let mut start = header.len() as u64;
         while start < stamp.size {
             let mut end = start;
-            let mut fill = self.fill();
+            let mut fill = self.full_block_rule();
             if let Fill::Bytes(least) = fill
                 && !records.need_full_scan()
             {
@@ -339,7 +344,7 @@ impl Blocks {
         Ok(source.header.get_or_init(|| header))
     }
 
-    pub(super) fn fill(&self) -> Fill {
+    pub(super) fn full_block_rule(&self) -> Fill {
         let sizes = self.sources.iter().flat_map(|source| &source.stamp).map(|stamp| stamp.size);
         match self.splitting.size {
             BlockSize::Bytes(bytes) => Fill::Bytes(bytes),

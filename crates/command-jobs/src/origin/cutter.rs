@@ -61,8 +61,14 @@ impl<R: Read> Cutter<R> {
         mut sink: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<u64> {
         let separator = [&records.end[..], &records.start].concat();
-        let mut search =
-            Search { records, separator, fill, size: 0, count: 0, place: Place::ColumnStart };
+        let mut search = BlockEndSearch {
+            records,
+            separator,
+            fill,
+            size: 0,
+            count: 0,
+            place: CsvPosition::ColumnStart,
+        };
 
         loop {
             let unread = &self.buffer[self.at..];
@@ -91,25 +97,25 @@ impl<R: Read> Cutter<R> {
 }
 
 /// The search for the end of one block.
-struct Search<'a> {
+struct BlockEndSearch<'a> {
     records: &'a Records,
     separator: Vec<u8>,
     fill: Fill,
     /// The bytes and separators that the block has so far.
     size: u64,
     count: u64,
-    place: Place,
+    place: CsvPosition,
 }
 
 /// Where a reader of CSV is. A quote inside of a column, as in `5" disk`, is an ordinary character.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum CsvPosition {
     ColumnStart,
     Unquoted,
     Quoted,
 }
 
-impl Place {
+impl CsvPosition {
     const fn after(self, byte: &u8) -> Self {
         match (self, byte) {
             // A second quote opens the column again.
@@ -123,7 +129,7 @@ impl Place {
     }
 }
 
-impl Search<'_> {
+impl BlockEndSearch<'_> {
     /// Returns how many of these bytes belong to the block for certain, and whether they end it.
     fn advance(&mut self, bytes: &[u8]) -> (usize, bool) {
         let Records { end, group, is_csv, .. } = self.records;
@@ -134,7 +140,7 @@ impl Search<'_> {
         let skipped = skipped.min(bytes.len() as u64) as usize;
 
         let after = |place, part: &[u8]| {
-            if *is_csv { part.iter().fold(place, Place::after) } else { place }
+            if *is_csv { part.iter().fold(place, CsvPosition::after) } else { place }
         };
 
         let mut passed = 0;
@@ -142,7 +148,7 @@ impl Search<'_> {
             let cut = found + end.len();
             let size = self.size + cut as u64;
             self.place = after(self.place, &bytes[passed..cut]);
-            if size > 0 && self.place != Place::Quoted {
+            if size > 0 && self.place != CsvPosition::Quoted {
                 self.count += 1;
                 let is_full = match self.fill {
                     Fill::Bytes(least) => size >= least,

@@ -24,33 +24,33 @@ use tokio::sync::{OnceCell, watch};
 
 pub use self::blocks::{BlockSize, Blocks, Splitting};
 pub use self::cutter::Records;
-use self::paths::Rules;
+use self::paths::PathRules;
 pub use self::printed::OutputFile;
-use self::printed::{Part, Parts};
+use self::printed::{OutputByTask, TaskOutput};
 pub(crate) use self::returns::Attempt;
-use self::returns::Returns;
-pub(crate) use self::stamp::Versions;
-pub(crate) use self::transit::Key;
+use self::returns::ReturnedFiles;
+pub(crate) use self::stamp::FileVersions;
+pub(crate) use self::transit::StreamId;
 pub use self::transit::Transit;
 use crate::Invalid;
 use crate::history::Stale;
-use crate::host::Feed;
+use crate::host::BlockStream;
 use crate::indices::Indices;
 use crate::inputs::Inputs;
 use crate::link::tree::is_staging;
 use crate::pattern::Pattern;
-use crate::protocol::{AttemptError, Order, Plan};
-use crate::sent::base::Base;
+use crate::protocol::{AttemptError, JobPlan, RunOrder};
+use crate::sent::base::BaseFile;
 use crate::sent::with_cause;
 use crate::stored::{CommandJob, Description, FinishedCommand, Output, Parameters, Text};
 use crate::template::Row;
 
 pub struct Origin {
-    rules: Rules,
-    pub(crate) returns: Returns,
+    rules: PathRules,
+    pub(crate) returns: ReturnedFiles,
     pub transit: Transit,
     blocks: Option<Arc<Blocks>>,
-    bases: OnceCell<Vec<Base>>,
+    bases: OnceCell<Vec<BaseFile>>,
     failure: watch::Sender<Option<String>>,
 }
 
@@ -67,7 +67,7 @@ pub struct Earlier {
     pub missing: Vec<Stale>,
     /// Whether a finished task has output that went only to the printer.
     pub lacks_output: bool,
-    parts: Parts,
+    parts: OutputByTask,
 }
 
 impl Earlier {
@@ -91,8 +91,8 @@ impl Origin {
         blocks: Option<Blocks>,
     ) -> Result<Arc<Self>, Invalid> {
         Ok(Arc::new(Self {
-            rules: Rules::new(description)?,
-            returns: Returns::new(name),
+            rules: PathRules::new(description)?,
+            returns: ReturnedFiles::new(name),
             transit: Transit::default(),
             blocks: blocks.map(Arc::new),
             bases: OnceCell::new(),
@@ -122,11 +122,11 @@ impl Origin {
                 earlier.lacks_output |= task.output.as_ref().is_some_and(Output::has_passed_stream);
             }
             if self.blocks.is_some() {
-                earlier.parts.insert(task.index, Part::of(&task, self.rules.has_returns()));
+                earlier.parts.insert(task.index, TaskOutput::of(&task, self.rules.has_returns()));
             }
 
             let paths = self.returned_by(&task);
-            self.returns.recall(task.index, &paths, retired.contains(task.index));
+            self.returns.record_earlier_files(task.index, &paths, retired.contains(task.index));
             let positions = task.output.iter().flat_map(|output| &output.new_paths);
             earlier.created.extend(positions.filter_map(|at| Some(paths.get(*at)?.0.clone())));
             if retired.contains(task.index) {
@@ -153,7 +153,7 @@ impl Origin {
 
     /// Lets other tasks return the files of these.
     pub fn retire(&self, indices: &Indices) {
-        self.returns.disown(indices);
+        self.returns.forget_tasks(indices);
     }
 
     /// Returns the test for a row of inputs that the job itself has made. When the same line
@@ -177,11 +177,11 @@ impl Origin {
 
     /// Starts to cut the blocks, if the job has any. Without `earlier`, no task will read them.
     pub fn cut_blocks(&self, earlier: Option<Earlier>) -> Option<Inputs> {
-        Some(self.blocks.clone()?.cut(earlier.map(|earlier| earlier.finished)))
+        Some(self.blocks.clone()?.start_cutting(earlier.map(|earlier| earlier.finished)))
     }
 
     pub fn block_bytes(&self) -> Option<u64> {
-        match self.blocks.as_ref()?.fill() {
+        match self.blocks.as_ref()?.full_block_rule() {
             cutter::Fill::Bytes(bytes) => Some(bytes),
             cutter::Fill::Records(_) => None,
         }
@@ -216,12 +216,12 @@ impl Origin {
     #[compile_once]
     pub async fn finish(self: &Arc<Self>) -> Result<(), Error> {
         let origin = self.clone();
-        blocking(move || origin.returns.finish()).await
+        blocking(move || origin.returns.remove_discarded()).await
     }
 
     /// Puts the returned files of a task in their places, and frees its block. It can be repeated.
     pub async fn settle(self: &Arc<Self>, id: u32, task: &FinishedCommand) -> Result<(), Error> {
-        self.blocks.iter().for_each(|blocks| blocks.window.free(task.index));
+        self.blocks.iter().for_each(|blocks| blocks.window.free_block(task.index));
         let paths = self.returned_by(task);
         let Some(output) = task.output.as_ref().filter(|_| !paths.is_empty()) else {
             return Ok(());
@@ -250,12 +250,13 @@ impl Origin {
     }
 
     /// Reads the paths of `--basefile` for the first host, so that all get the same version.
-    pub(crate) async fn bases(&self, plan: &Plan) -> Result<&[Base], String> {
+    pub(crate) async fn base_files(&self, plan: &JobPlan) -> Result<&[BaseFile], String> {
         let Some(files) = plan.description.files.clone() else { return Ok(&[]) };
         let read = async move {
             let mut bases = Vec::new();
             for path in &files.common {
-                let read = Base::read(plan.description.folder.as_path().join(path.as_path())).await;
+                let read =
+                    BaseFile::read(plan.description.folder.as_path().join(path.as_path())).await;
                 bases.push(read.map_err(|error| format!("--basefile: {}", with_cause(&error)))?);
             }
 
@@ -278,25 +279,25 @@ impl Origin {
     /// Adds its paths to an order, and returns its block.
     pub(crate) fn complete_order(
         &self,
-        order: &mut Order,
-    ) -> Result<Option<Feed<'static>>, AttemptError> {
+        order: &mut RunOrder,
+    ) -> Result<Option<BlockStream<'static>>, AttemptError> {
         let feed = self
             .blocks
             .as_ref()
-            .map(|blocks| blocks.feed(order.index, &order.input))
+            .map(|blocks| blocks.stream_block(order.index, &order.input))
             .transpose()?;
-        let paths = self.rules.apply(&mut order.input, order.index);
+        let paths = self.rules.plan_transfers(&mut order.input, order.index);
         let [transfers, returns] =
             paths.map_err(|invalid| AttemptError::OfTask(invalid.to_line()))?;
 
         order.transfers = transfers;
-        (order.returns, order.patterns) = Pattern::separate(returns);
+        (order.returns, order.patterns) = Pattern::split_plain_from_patterns(returns);
         Ok(feed)
     }
 
     async fn find_change(self: &Arc<Self>, job: u32, task: &FinishedCommand) -> Option<Change> {
         let output = task.output.as_ref().filter(|_| task.failure.is_none())?;
-        let [transfers, _] = self.rules.apply(&mut task.input.clone(), task.index).ok()?;
+        let [transfers, _] = self.rules.plan_transfers(&mut task.input.clone(), task.index).ok()?;
         let returns = self.returned_by(task);
         let attempt = Attempt { job, index: task.index, token: output.token };
         if transfers.is_empty() && returns.is_empty() {
@@ -312,14 +313,14 @@ impl Origin {
             if !transfers.iter().all(|path| path.as_path().exists()) {
                 return None;
             }
-            let places = origin.returns.places(attempt, &returns);
+            let places = origin.returns.staging_paths(attempt, &returns);
             let is_gone =
                 |(path, place): &(&Text, &PathBuf)| !place.exists() && !path.as_path().exists();
             if let Some((path, _)) = returns.iter().zip(&places).find(is_gone) {
                 return Some(Change::Gone(path.clone()));
             }
 
-            let now = Versions::read(&transfers).stamp_after(&returns, &places, &new_paths);
+            let now = FileVersions::read(&transfers).stamp_after(&returns, &places, &new_paths);
             (now != Ok(then?)).then_some(Change::Transfers(transfers))
         };
         blocking(compare).await
@@ -331,8 +332,8 @@ impl Origin {
             return Vec::new();
         }
         let [_, returns] =
-            self.rules.apply(&mut task.input.clone(), task.index).unwrap_or_default();
-        let (mut paths, _) = Pattern::separate(returns);
+            self.rules.plan_transfers(&mut task.input.clone(), task.index).unwrap_or_default();
+        let (mut paths, _) = Pattern::split_plain_from_patterns(returns);
         paths.extend(task.output.iter().flat_map(|output| output.matches.clone()));
         paths
     }

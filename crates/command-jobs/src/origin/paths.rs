@@ -10,14 +10,14 @@ use crate::relative_path::relative_path;
 use crate::stored::{Description, Files, Input, Text, rows};
 use crate::template::{Label, Values};
 
-pub(super) struct Rules {
+pub(super) struct PathRules {
     /// The submitter's working folder.
     start: PathBuf,
     /// Those that go to the task, and those that return.
     labels: [Vec<Label>; 2],
 }
 
-impl Rules {
+impl PathRules {
     pub(super) fn new(description: &Description) -> Result<Self, Invalid> {
         let start = description.folder.as_path().to_owned();
         let Some(files) = &description.files else {
@@ -30,7 +30,7 @@ impl Rules {
                 Err(Invalid::new("a path that travels cannot have {%}").hint("write {#}"))
             }
             _ if text.as_path().is_absolute() => {
-                Err(absolute(text.as_path(), description.folder.as_path()))
+                Err(absolute_path_error(text.as_path(), description.folder.as_path()))
             }
             label => Ok(label),
         };
@@ -65,13 +65,17 @@ impl Rules {
     }
 
     /// Returns the paths that go to a task and those that return, and adapts its input to them.
-    pub(super) fn apply(&self, input: &mut Input, index: u64) -> Result<[Vec<Text>; 2], Invalid> {
+    pub(super) fn plan_transfers(
+        &self,
+        input: &mut Input,
+        index: u64,
+    ) -> Result<[Vec<Text>; 2], Invalid> {
         if self.labels.iter().all(Vec::is_empty) {
             return Ok(<_>::default());
         }
 
-        self.relocate(input, index)?;
-        let [transfers, returns] = self.fill(input, index).map(|paths| {
+        self.make_values_relative(input, index)?;
+        let [transfers, returns] = self.expand_paths(input, index).map(|paths| {
             let mut paths =
                 paths.iter().map(|path| self.relative(path)).collect::<Result<Vec<_>, _>>()?;
             paths.sort_by(|left, right| left.as_path().cmp(right.as_path()));
@@ -117,14 +121,14 @@ impl Rules {
     fn relative(&self, path: &[u8]) -> Result<Text, Invalid> {
         match path {
             [] => Err(Invalid::new("a path that travels is empty")),
-            [b'/', ..] => Err(absolute(Text(path.into()).as_path(), &self.start)),
+            [b'/', ..] => Err(absolute_path_error(Text(path.into()).as_path(), &self.start)),
             _ => self.normalize(path),
         }
     }
 
     /// Makes those absolute values relative with which a transferred or returned path begins.
     /// Others stay as they are.
-    fn relocate(&self, input: &mut Input, index: u64) -> Result<(), Invalid> {
+    fn make_values_relative(&self, input: &mut Input, index: u64) -> Result<(), Invalid> {
         let is_absolute = |value: &&mut Text| value.0.starts_with(b"/");
         // Each absolute value gets a numbered first folder, which shows in the paths that begin
         // with it.
@@ -133,7 +137,7 @@ impl Rules {
             value.0.splice(..0, format!("/\0{number}").into_bytes());
         }
 
-        let paths = self.fill(&marked, index).concat();
+        let paths = self.expand_paths(&marked, index).concat();
         let firsts = paths
             .iter()
             .filter_map(|path| path.strip_prefix(b"/\0")?.split(|byte| *byte == b'/').next());
@@ -151,7 +155,7 @@ impl Rules {
         Ok(())
     }
 
-    fn fill(&self, input: &Input, index: u64) -> [Vec<Vec<u8>>; 2] {
+    fn expand_paths(&self, input: &Input, index: u64) -> [Vec<Vec<u8>>; 2] {
         let rows = rows(input);
         let values = Values::new(&rows, index + 1, 1);
         self.labels
@@ -178,7 +182,7 @@ impl Files {
 
 /// Refuses an absolute path. Only the user knows which words of the command mean it, so the error
 /// says what to write.
-fn absolute(path: &Path, start: &Path) -> Invalid {
+fn absolute_path_error(path: &Path, start: &Path) -> Invalid {
     let relative = relative_path(path, start);
     Invalid::new(format!("{path:?} is absolute, and each task runs in a folder of its own"))
         .hint(format!("write {:?}, also in the command", relative.as_path()))
@@ -194,11 +198,11 @@ fn only_an_absolute_input_that_travels_becomes_relative() {
     };
     let description =
         Description { folder: Text::of_path("/a/b"), files: Some(files), ..<_>::default() };
-    let rules = Rules::new(&description).expect("they are valid");
+    let rules = PathRules::new(&description).expect("they are valid");
     let mut input =
         vec![texts(&["/a/b/-x.c", "/db"]), texts(&["/a/y.c", "/db"]), texts(&["./z.c", "/db"])];
     let paths = [texts(&["../y.c", "-x.c", "z.c"]), texts(&["../y.o", "-x.o", "out/db", "z.o"])];
-    assert_eq!(rules.apply(&mut input, 0), Ok(paths));
+    assert_eq!(rules.plan_transfers(&mut input, 0), Ok(paths));
     assert_eq!(input.concat(), texts(&["./-x.c", "/db", "../y.c", "/db", "./z.c", "/db"]));
-    rules.apply(&mut vec![texts(&["x", ".."])], 0).expect_err("out/.. is not below out");
+    rules.plan_transfers(&mut vec![texts(&["x", ".."])], 0).expect_err("out/.. is not below out");
 }

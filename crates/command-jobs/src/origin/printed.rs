@@ -28,7 +28,7 @@ use crate::stored::{FinishedCommand, Input, Printed};
 const CHUNK_BYTES: u64 = 1 << 20;
 /// The name of the attribute. Its value has the offset, size and checksum of the start of the
 /// output, because the attribute itself survives when `>` replaces the content.
-const MARK: &str = "user.althing.unfinished";
+const MARK_ATTRIBUTE: &str = "user.althing.unfinished";
 const MARKED_BYTES_MAX: u64 = 4096;
 
 /// Standard output, if it is a file that this process extends.
@@ -41,9 +41,9 @@ pub struct OutputFile {
 }
 
 /// What each finished task has printed, by its index.
-pub(super) type Parts = BTreeMap<u64, Part>;
+pub(super) type OutputByTask = BTreeMap<u64, TaskOutput>;
 
-pub(super) struct Part {
+pub(super) struct TaskOutput {
     bytes: u64,
     checksum: Option<u32>,
     input_checksum: u32,
@@ -88,9 +88,11 @@ impl OutputFile {
     /// Returns whether a run was interrupted after it had printed to the file.
     pub fn is_marked(&self) -> bool {
         let mut value = [0; 100];
-        let length = fgetxattr(&self.file, MARK, &mut value).unwrap_or(0);
+        let length = fgetxattr(&self.file, MARK_ATTRIBUTE, &mut value).unwrap_or(0);
         let start = serde_json::from_slice(&value[..length]).ok();
-        start.is_some_and(|(at, bytes, checksum)| self.has(at, bytes, checksum).unwrap_or(false))
+        start.is_some_and(|(at, bytes, checksum)| {
+            self.has_bytes_at(at, bytes, checksum).unwrap_or(false)
+        })
     }
 
     /// Marks the output as unfinished, once there is some. Not every disk can do that.
@@ -101,13 +103,14 @@ impl OutputFile {
             self.marking.call_once(|| {
                 let Ok(start) = read(&self.file, at..end) else { return };
                 let value = serde_json::json!([at, start.len(), crc32c(&start)]).to_string();
-                let _ = fsetxattr(&self.file, MARK, value.as_bytes(), XattrFlags::empty());
+                let _ =
+                    fsetxattr(&self.file, MARK_ATTRIBUTE, value.as_bytes(), XattrFlags::empty());
             });
         }
     }
 
     pub fn unmark(&self) {
-        let _ = fremovexattr(&self.file, MARK);
+        let _ = fremovexattr(&self.file, MARK_ATTRIBUTE);
     }
 
     /// Looks for the output of the run that has `recorded` this. It changes nothing if the file has
@@ -117,19 +120,19 @@ impl OutputFile {
         if size <= recorded.offset {
             return Ok(());
         }
-        if !self.has(recorded.offset, recorded.bytes, recorded.checksum)? {
+        if !self.has_bytes_at(recorded.offset, recorded.bytes, recorded.checksum)? {
             return Err(mismatch_at(recorded.offset));
         }
 
         let mut printed = recorded;
         while let Some(part) = earlier.parts.get(&printed.tasks).filter(|part| part.is_settled)
-            && self.has_part(printed.end(), part)?
+            && self.has_part(printed.end_offset(), part)?
         {
             printed.add(part);
         }
 
         // A crash can tear the first output, and that of a failed task does not count as printed.
-        let rest = printed.end()..size;
+        let rest = printed.end_offset()..size;
         let mut later_parts = earlier.parts.range(printed.tasks..).map(|(_, part)| part);
         let begins_with_next = match later_parts.find(|part| part.bytes > 0) {
             Some(part) => size - rest.start < part.bytes || self.has_part(rest.start, part)?,
@@ -149,8 +152,8 @@ impl OutputFile {
         let bytes = output.size().min(unconfirmed.end - unconfirmed.start);
 
         let mut start = Crc32cReader::new(output.read_from(0).take(bytes));
-        io::copy(&mut start, &mut io::sink()).map_err(unreadable)?;
-        if !self.has(unconfirmed.start, bytes, start.crc32c())? {
+        io::copy(&mut start, &mut io::sink()).map_err(read_error)?;
+        if !self.has_bytes_at(unconfirmed.start, bytes, start.crc32c())? {
             return Err(mismatch_at(unconfirmed.start));
         }
 
@@ -171,7 +174,7 @@ impl OutputFile {
         let check = move |input: Option<Result<Input, Invalid>>| match input {
             Some(Ok(input)) if count < tasks => {
                 count += 1;
-                checksum = chain(checksum, checksum_of(&input));
+                checksum = chain_checksums(checksum, checksum_of(&input));
                 let differs = count == tasks && checksum != inputs_checksum;
                 Some(if differs { Err(other_data()) } else { Ok(input) })
             }
@@ -182,26 +185,26 @@ impl OutputFile {
         with_end.map(check).filter_map(std::future::ready).boxed()
     }
 
-    fn has_part(&self, at: u64, part: &Part) -> Result<bool, Invalid> {
-        part.checksum.map_or(Ok(false), |checksum| self.has(at, part.bytes, checksum))
+    fn has_part(&self, at: u64, part: &TaskOutput) -> Result<bool, Invalid> {
+        part.checksum.map_or(Ok(false), |checksum| self.has_bytes_at(at, part.bytes, checksum))
     }
 
-    fn has(&self, at: u64, bytes: u64, checksum: u32) -> Result<bool, Invalid> {
+    fn has_bytes_at(&self, at: u64, bytes: u64, checksum: u32) -> Result<bool, Invalid> {
         let end = at.saturating_add(bytes);
-        if end > self.file.metadata().map_err(unreadable)?.len() {
+        if end > self.file.metadata().map_err(read_error)?.len() {
             return Ok(false);
         }
 
         let mut found = 0;
         for start in (at..end).step_by(CHUNK_BYTES as usize) {
             let chunk = read(&self.file, start..end.min(start + CHUNK_BYTES));
-            found = crc32c_append(found, &chunk.map_err(unreadable)?);
+            found = crc32c_append(found, &chunk.map_err(read_error)?);
         }
         Ok(bytes == 0 || found == checksum)
     }
 }
 
-impl Part {
+impl TaskOutput {
     pub(super) fn of(task: &FinishedCommand, has_returns: bool) -> Self {
         let output = task.output.as_ref();
         let has_files = has_returns || output.is_some_and(|output| output.kept.is_some());
@@ -215,28 +218,28 @@ impl Part {
 }
 
 impl Printed {
-    const fn end(&self) -> u64 {
+    const fn end_offset(&self) -> u64 {
         self.offset + self.bytes
     }
 
-    fn add(&mut self, part: &Part) {
+    fn add(&mut self, part: &TaskOutput) {
         let checksum = part.checksum.unwrap_or_default();
         self.tasks += 1;
         self.bytes += part.bytes;
         self.checksum = crc32c_combine(self.checksum, checksum, part.bytes as usize);
-        self.inputs_checksum = chain(self.inputs_checksum, part.input_checksum);
+        self.inputs_checksum = chain_checksums(self.inputs_checksum, part.input_checksum);
     }
 }
 
 fn checksum_of(input: &Input) -> u32 {
-    input.iter().flatten().fold(0, |checksum, column| chain(checksum, crc32c(&column.0)))
+    input.iter().flatten().fold(0, |checksum, column| chain_checksums(checksum, crc32c(&column.0)))
 }
 
-fn chain(checksum: u32, next: u32) -> u32 {
+fn chain_checksums(checksum: u32, next: u32) -> u32 {
     crc32c_append(checksum, &next.to_be_bytes())
 }
 
-fn unreadable(error: io::Error) -> Invalid {
+fn read_error(error: io::Error) -> Invalid {
     Invalid::new("cannot compare the output file with the job's output").cause(error)
 }
 

@@ -16,17 +16,17 @@ use parking_lot::Mutex;
 use walkdir::WalkDir;
 
 use super::stamp::is_edited_since;
-use super::{CONTINUE_HINT, Versions};
+use super::{CONTINUE_HINT, FileVersions};
 use crate::host::feed;
 use crate::indices::Indices;
-use crate::link::tree::{self, Durability, Fault, STAGING_PREFIX};
+use crate::link::tree::{self, Durability, STAGING_PREFIX, TransferError};
 use crate::link::wire::WireReader;
 use crate::protocol::AttemptError;
 use crate::scratch;
 use crate::stored::Text;
 
 /// Paths start at this process's working folder.
-pub(crate) struct Returns {
+pub(crate) struct ReturnedFiles {
     /// The name of each hidden folder.
     hidden: String,
     folders: Mutex<BTreeSet<PathBuf>>,
@@ -43,7 +43,7 @@ pub(crate) struct Attempt {
 }
 
 /// The files of one attempt. Dropping it removes them.
-pub(crate) struct Staged {
+pub(crate) struct StagedFiles {
     places: Vec<PathBuf>,
     new_paths: Vec<usize>,
 }
@@ -57,7 +57,7 @@ struct Progress {
     missing: Option<(PathBuf, u64)>,
 }
 
-impl Returns {
+impl ReturnedFiles {
     pub(super) fn new(job: &str) -> Self {
         Self {
             hidden: format!("{STAGING_PREFIX}{job}"),
@@ -67,14 +67,14 @@ impl Returns {
         }
     }
 
-    pub(super) fn recall(&self, index: u64, paths: &[Text], is_retired: bool) {
+    pub(super) fn record_earlier_files(&self, index: u64, paths: &[Text], is_retired: bool) {
         if !is_retired {
             self.owners.lock().extend(paths.iter().map(|path| (path.as_path().to_owned(), index)));
         }
         self.progress.lock().earlier.extend(paths.first().map(|_| index));
     }
 
-    pub(super) fn disown(&self, indices: &Indices) {
+    pub(super) fn forget_tasks(&self, indices: &Indices) {
         self.owners.lock().retain(|_, owner| !indices.contains(*owner));
     }
 
@@ -96,25 +96,25 @@ impl Returns {
         attempt: Attempt,
         paths: Vec<Text>,
         from: &mut impl WireReader,
-    ) -> Result<Option<Staged>, AttemptError> {
+    ) -> Result<Option<StagedFiles>, AttemptError> {
         let index = attempt.index;
-        let places = self.places(attempt, &paths);
-        let mut staged = Staged { places, new_paths: Vec::new() };
+        let places = self.staging_paths(attempt, &paths);
+        let mut staged = StagedFiles { places, new_paths: Vec::new() };
 
         match tree::receive(from, &staged.places, Durability::Synced).await {
             Ok(()) => {}
-            Err(Fault::Link) => return Err(AttemptError::Lost),
-            Err(Fault::Unreadable(_)) => return Ok(None),
-            Err(Fault::Unwritable(at, error)) => {
-                return Err(unwritable(paths[at].as_path(), &error));
+            Err(TransferError::Link) => return Err(AttemptError::Lost),
+            Err(TransferError::Unreadable(_)) => return Ok(None),
+            Err(TransferError::Unwritable(at, error)) => {
+                return Err(write_error(paths[at].as_path(), &error));
             }
         }
 
         let owners = self.owners.clone();
         let check = move || {
             for (at, path) in paths.iter().map(Text::as_path).enumerate() {
-                claim(&staged.places[at], path, index, &owners)
-                    .map_err(|error| unwritable(path, &error))?;
+                claim_destinations(&staged.places[at], path, index, &owners)
+                    .map_err(|error| write_error(path, &error))?;
                 staged.new_paths.extend(path.symlink_metadata().is_err().then_some(at));
             }
             Ok(Some(staged))
@@ -124,14 +124,14 @@ impl Returns {
 
     /// Returns the stamp of a task's `transfers`, which is the same before and after its files are
     /// renamed.
-    pub(crate) async fn stamp(
+    pub(crate) async fn stamp_of_transfers(
         &self,
-        transfers: Versions,
+        transfers: FileVersions,
         attempt: Attempt,
         paths: &[Text],
         new_paths: &[usize],
     ) -> Result<u32, PathBuf> {
-        let places = self.places(attempt, paths);
+        let places = self.staging_paths(attempt, paths);
         let paths = paths.to_vec();
         let new_paths = new_paths.to_vec();
         blocking(move || transfers.stamp_after(&paths, &places, &new_paths)).await
@@ -144,7 +144,8 @@ impl Returns {
             return Ok(());
         }
 
-        for (place, path) in self.places(attempt, paths).iter().zip(paths.iter().map(Text::as_path))
+        for (place, path) in
+            self.staging_paths(attempt, paths).iter().zip(paths.iter().map(Text::as_path))
         {
             let failed = |error| {
                 Error::new(ErrorKind::Aborted, format!("cannot return {path:?}"))
@@ -152,7 +153,7 @@ impl Returns {
                     .with_hint(CONTINUE_HINT)
             };
             if place.try_exists().map_err(failed)? {
-                merge(place, path).map_err(failed)?;
+                move_into_place(place, path).map_err(failed)?;
             } else if !(progress.earlier.contains(&attempt.index) && path.exists()) {
                 progress.missing.get_or_insert_with(|| (path.to_owned(), 0)).1 += 1;
             }
@@ -164,7 +165,7 @@ impl Returns {
 
     /// Removes the staged files of discarded attempts, once the job has stopped. It
     /// blocks.
-    pub(super) fn finish(&self) -> Result<(), Error> {
+    pub(super) fn remove_discarded(&self) -> Result<(), Error> {
         let folders = self.folders.lock().clone();
         folders.iter().for_each(|folder| scratch::remove(folder));
 
@@ -180,7 +181,7 @@ impl Returns {
         self.folders.lock().iter().for_each(|folder| _ = fs::remove_dir(folder));
     }
 
-    pub(super) fn places(
+    pub(super) fn staging_paths(
         &self,
         Attempt { job, index, token }: Attempt,
         paths: &[Text],
@@ -194,7 +195,7 @@ impl Returns {
     }
 }
 
-impl Staged {
+impl StagedFiles {
     /// Returns the positions of the paths that do not exist yet.
     pub(crate) fn keep(mut self) -> Vec<usize> {
         self.places.clear();
@@ -202,14 +203,14 @@ impl Staged {
     }
 }
 
-impl Drop for Staged {
+impl Drop for StagedFiles {
     fn drop(&mut self) {
         self.places.iter().for_each(|place| scratch::remove(place));
     }
 }
 
 /// Fails if the staged files could not take their places, or would take those of another task.
-fn claim(
+fn claim_destinations(
     place: &Path,
     path: &Path,
     index: u64,
@@ -242,7 +243,7 @@ fn claim(
 }
 
 /// Moves a staged file or folder to `path`. A folder that exists there keeps its other files.
-fn merge(place: &Path, path: &Path) -> io::Result<()> {
+fn move_into_place(place: &Path, path: &Path) -> io::Result<()> {
     if is_identical(place, path).unwrap_or(false) {
         return fs::remove_file(place);
     }
@@ -273,7 +274,7 @@ fn merge(place: &Path, path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)?;
     for entry in Vec::from_iter(place.read_dir()?) {
         let entry = entry?;
-        merge(&entry.path(), &path.join(entry.file_name()))?;
+        move_into_place(&entry.path(), &path.join(entry.file_name()))?;
     }
     fs::remove_dir(place)
 }
@@ -297,7 +298,7 @@ fn is_identical(place: &Path, path: &Path) -> io::Result<bool> {
 }
 
 /// Blames a full or read-only disk on the submitter, because each further task would run in vain.
-fn unwritable(path: &Path, error: &io::Error) -> AttemptError {
+fn write_error(path: &Path, error: &io::Error) -> AttemptError {
     let reason = format!("cannot return {path:?}: {error}");
     match error.kind() {
         io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::PermissionDenied => {

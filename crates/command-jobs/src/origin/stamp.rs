@@ -11,22 +11,22 @@ use crate::sent::base::PYTHON_CACHE;
 use crate::stored::{Files, Text};
 
 /// The files below some paths.
-pub(crate) struct Versions {
+pub(crate) struct FileVersions {
     roots: Vec<PathBuf>,
-    files: BTreeMap<PathBuf, Version>,
+    files: BTreeMap<PathBuf, FileVersion>,
 }
 
 /// The size, and the seconds and nanoseconds of the last change.
-type Version = Option<(u64, i64, i64)>;
+type FileVersion = Option<(u64, i64, i64)>;
 
 impl Files {
     /// Stands for the version of the common files.
     pub fn common_stamp(&self) -> u32 {
-        Versions::read(&self.common).stamp()
+        FileVersions::read(&self.common).stamp()
     }
 }
 
-impl Versions {
+impl FileVersions {
     pub(crate) fn read(roots: &[Text]) -> Self {
         let files = roots.iter().flat_map(|root| walk(root.as_path(), plain(root)));
         let files = files.map(|(path, place)| (path, version(&place))).collect();
@@ -80,7 +80,7 @@ pub(super) fn is_edited_since(path: &Path, staged: &Path) -> bool {
     present.is_file() && times.iter().all(|time| *time > (staged.ctime(), staged.ctime_nsec()))
 }
 
-fn version(path: &Path) -> Version {
+fn version(path: &Path) -> FileVersion {
     path.metadata().ok().map(|found| (found.len(), found.mtime(), found.mtime_nsec()))
 }
 
@@ -106,7 +106,8 @@ fn an_edit_after_the_arrival_of_a_returned_file_is_a_conflict() -> std::io::Resu
     std::fs::write(&path, "sent")?;
     std::fs::write(&staged, "returned")?;
     let paths = [Text::of_path(&path)];
-    let stamp = || Versions::read(&paths).stamp_after(&paths, std::slice::from_ref(&staged), &[]);
+    let stamp =
+        || FileVersions::read(&paths).stamp_after(&paths, std::slice::from_ref(&staged), &[]);
     let before_rename = stamp();
     while path.metadata()?.modified()? <= staged.metadata()?.modified()? {
         std::fs::write(&path, "edited")?;

@@ -13,7 +13,7 @@ use crate::spool::Spool;
 /// never starts over.
 const SMALL_BYTES: u64 = 4 << 10;
 /// The number of streams that may wait for the printer before further tasks do.
-const WAITING_MAX: usize = 128;
+const UNPRINTED_STREAMS_MAX: usize = 128;
 
 pub struct Transit(watch::Sender<State>);
 
@@ -21,12 +21,12 @@ struct State {
     /// How much more the engine may get.
     allowance: u64,
     is_used: bool,
-    waiting: BTreeMap<Key, Spool>,
+    waiting: BTreeMap<StreamId, Spool>,
 }
 
 /// One stream of one attempt.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Key {
+pub(crate) struct StreamId {
     pub(crate) index: u64,
     pub(crate) token: u64,
     pub(crate) stream: usize,
@@ -61,7 +61,7 @@ impl Transit {
         let mut streams = [None, None];
         self.0.send_if_modified(|state| {
             let before = state.waiting.len();
-            streams = [0, 1].map(|stream| state.waiting.remove(&Key { index, token, stream }));
+            streams = [0, 1].map(|stream| state.waiting.remove(&StreamId { index, token, stream }));
             state.waiting.retain(|key, _| key.index > index);
             state.waiting.len() < before
         });
@@ -69,7 +69,7 @@ impl Transit {
     }
 
     /// Keeps `spool` for the printer if the engine must not get it. Returns whether it does.
-    pub(crate) fn divert(&self, key: Key, spool: &Spool) -> bool {
+    pub(crate) fn keep_for_printer(&self, key: StreamId, spool: &Spool) -> bool {
         let size = spool.size();
         if size <= SMALL_BYTES {
             return false;
@@ -87,7 +87,7 @@ impl Transit {
     }
 
     /// Resolves when the task with this `index` may start.
-    pub(crate) async fn room_for(&self, index: u64) {
+    pub(crate) async fn wait_for_room(&self, index: u64) {
         // The sender outlives this call.
         let _ = self.0.subscribe().wait_for(|state| state.has_room_for(index)).await;
     }
@@ -96,7 +96,7 @@ impl Transit {
 impl State {
     fn has_room_for(&self, index: u64) -> bool {
         let bytes: u64 = self.waiting.values().map(Spool::size).sum();
-        let is_near = bytes < waiting_bytes_max() && self.waiting.len() < WAITING_MAX;
+        let is_near = bytes < waiting_bytes_max() && self.waiting.len() < UNPRINTED_STREAMS_MAX;
         let is_awaited = self.waiting.last_key_value().is_some_and(|(last, _)| index <= last.index);
         is_near || is_awaited
     }

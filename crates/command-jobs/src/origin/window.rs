@@ -9,20 +9,20 @@ use std::path::PathBuf;
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::scratch::{Scratch, is_full, waiting_bytes_max};
+use crate::scratch::{ScratchFolder, is_full, waiting_bytes_max};
 
 /// The number of blocks by which the reading runs ahead, unless the slots need more.
-const AHEAD_MAX: usize = 1000;
+const READ_AHEAD_BLOCKS_MAX: usize = 1000;
 
 #[derive(Default)]
-pub(super) struct Window {
+pub(super) struct BlockWindow {
     state: Mutex<State>,
     changed: Condvar,
 }
 
 #[derive(Default)]
 struct State {
-    folder: Option<Scratch>,
+    folder: Option<ScratchFolder>,
     /// The size of each whole block, by the index of its task.
     blocks: BTreeMap<u64, u64>,
     slots: i64,
@@ -30,15 +30,15 @@ struct State {
     is_closed: bool,
 }
 
-impl Window {
+impl BlockWindow {
     /// Blocks until there is room, and creates the file of a block.
     pub(super) fn create(&self, index: u64) -> io::Result<File> {
         let mut state = self.state.lock();
         self.changed.wait_while(&mut state, |state| !state.has_room());
         if state.folder.is_none() && !state.is_closed {
-            state.folder = Some(Scratch::new(&std::env::temp_dir()).map_err(unwritable)?);
+            state.folder = Some(ScratchFolder::new(&std::env::temp_dir()).map_err(write_error)?);
         }
-        File::create(state.path(index)?).map_err(unwritable)
+        File::create(state.block_path(index)?).map_err(write_error)
     }
 
     /// On a full disk, it blocks until the tasks have freed their blocks.
@@ -48,7 +48,7 @@ impl Window {
             let Err(error) = file.write_all_at(bytes, at) else { return Ok(()) };
             let mut state = self.state.lock();
             if !is_full(&error) || before == 0 || state.is_unlimited {
-                return Err(unwritable(error));
+                return Err(write_error(error));
             }
             self.changed.wait_while(&mut state, |state| state.blocks.len() == before);
         }
@@ -61,31 +61,31 @@ impl Window {
     pub(super) fn open(&self, index: u64) -> io::Result<(File, u64)> {
         let state = self.state.lock();
         let size = *state.blocks.get(&index).ok_or(io::ErrorKind::NotFound)?;
-        Ok((File::open(state.path(index)?)?, size))
+        Ok((File::open(state.block_path(index)?)?, size))
     }
 
-    pub(super) fn free(&self, index: u64) {
-        self.change(|state| {
+    pub(super) fn free_block(&self, index: u64) {
+        self.update_state(|state| {
             if state.blocks.remove(&index).is_some() {
                 // The folder goes at the end in any case.
-                let _ = state.path(index).and_then(fs::remove_file);
+                let _ = state.block_path(index).and_then(fs::remove_file);
             }
         });
     }
 
     pub(super) fn add_slots(&self, slots: i64) {
-        self.change(|state| state.slots += slots);
+        self.update_state(|state| state.slots += slots);
     }
 
     pub(super) fn set_unlimited(&self, is_unlimited: bool) {
-        self.change(|state| state.is_unlimited = is_unlimited);
+        self.update_state(|state| state.is_unlimited = is_unlimited);
     }
 
     pub(super) fn close(&self) {
-        self.change(|state| *state = State { is_closed: true, ..State::default() });
+        self.update_state(|state| *state = State { is_closed: true, ..State::default() });
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn update_state(&self, change: impl FnOnce(&mut State)) {
         change(&mut self.state.lock());
         self.changed.notify_all();
     }
@@ -94,15 +94,16 @@ impl Window {
 impl State {
     fn has_room(&self) -> bool {
         let count = self.blocks.len();
-        let is_near = count < AHEAD_MAX && self.blocks.values().sum::<u64>() < waiting_bytes_max();
+        let is_near = count < READ_AHEAD_BLOCKS_MAX
+            && self.blocks.values().sum::<u64>() < waiting_bytes_max();
         self.is_unlimited || is_near || count as i64 <= self.slots + self.slots / 2
     }
 
-    fn path(&self, index: u64) -> io::Result<PathBuf> {
+    fn block_path(&self, index: u64) -> io::Result<PathBuf> {
         Ok(self.folder.as_ref().ok_or(io::ErrorKind::NotFound)?.path.join(index.to_string()))
     }
 }
 
-fn unwritable(error: io::Error) -> io::Error {
+fn write_error(error: io::Error) -> io::Error {
     io::Error::other(format!("cannot keep a block in {:?} (TMPDIR): {error}", std::env::temp_dir()))
 }

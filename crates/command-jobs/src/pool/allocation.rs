@@ -12,7 +12,7 @@ use super::slurm::{self, ANSWER_TIMEOUT, STEP_NAME};
 /// Submits the job, and cancels it at the end of its input. The kernel closes that even after
 /// SIGKILL.
 /// A submission that has timed out can still arrive, and only its name finds that job.
-const GUARD: &str = r#"trap '' HUP INT TERM PIPE
+const SUBMIT_AND_CANCEL_SCRIPT: &str = r#"trap '' HUP INT TERM PIPE
 said=$(sbatch --job-name="$0" "$@" 2>&1 </dev/null)
 job=$(printf '%s\n' "$said" | sed -n 's/^\([0-9][0-9]*\)\(;.*\)*$/\1/p' | tail -n 1)
 printf '%s\n%s\n' "$job" "$said"
@@ -29,7 +29,7 @@ done
 "#;
 
 /// The batch script. It ends when no step runs tasks, as after a crash of the submitter's machine.
-const HOLDER: &str = r#"while sleep 120; do
+const BATCH_SCRIPT: &str = r#"while sleep 120; do
     steps=$(squeue --noheader --steps --jobs="$SLURM_JOB_ID" --format=%j) || continue
     printf '%s\n' "$steps" | grep -qx STEP_NAME || break
 done"#;
@@ -48,14 +48,14 @@ impl Allocation {
     pub(super) async fn submit(job: &str, options: &[String]) -> Result<Self, String> {
         let name = format!("althing-{job}-{:08x}", rand::random::<u32>());
         let submit = async {
-            let mut command = slurm::command("sh");
-            command.args(["-c", GUARD, &name]).args(options).args([
+            let mut command = slurm::slurm_command("sh");
+            command.args(["-c", SUBMIT_AND_CANCEL_SCRIPT, &name]).args(options).args([
                 "--parsable",
                 "--nodes=1",
                 "--no-requeue",
             ]);
             command
-                .arg(format!("--wrap={}", HOLDER.replace("STEP_NAME", STEP_NAME)))
+                .arg(format!("--wrap={}", BATCH_SCRIPT.replace("STEP_NAME", STEP_NAME)))
                 .process_group(0);
 
             let mut guard = command

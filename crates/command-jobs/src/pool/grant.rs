@@ -4,7 +4,7 @@ use regex_lite::Regex;
 
 /// What a job has on each of some nodes.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Grant {
+pub(super) struct NodeResources {
     /// Their names in Slurm's short form, as in `n[1-2]`.
     pub(super) nodes: String,
     pub(super) cores: u32,
@@ -16,13 +16,13 @@ pub(super) struct Grant {
 
 /// Returns the grants of `job`. The listing of an array or of a heterogeneous job has other jobs
 /// too.
-pub(super) fn read(listing: &str, job: &str) -> Vec<Grant> {
+pub(super) fn read(listing: &str, job: &str) -> Vec<NodeResources> {
     let title = format!("JobId={job} ");
     let record = listing.lines().skip_while(|line| !line.starts_with(&title)).skip(1);
     record.take_while(|line| !line.starts_with("JobId=")).filter_map(read_line).collect()
 }
 
-fn read_line(line: &str) -> Option<Grant> {
+fn read_line(line: &str) -> Option<NodeResources> {
     let field = |name| line.split_whitespace().find_map(|field| field.strip_prefix(name));
     let nodes = field("Nodes=")?.to_owned();
     let cores = field("CPU_IDs=")?.split(',').map(count_range).sum::<Option<u32>>()?;
@@ -31,7 +31,7 @@ fn read_line(line: &str) -> Option<Grant> {
     let device = Regex::new(r"([^,()]+:\d+)\(IDX:").expect("it is valid");
     let devices = device.captures_iter(field("GRES=").unwrap_or_default());
     let devices = devices.map(|found| found[1].to_owned()).collect();
-    Some(Grant { nodes, cores, mebibytes, devices })
+    Some(NodeResources { nodes, cores, mebibytes, devices })
 }
 
 /// Reads `4-7` as 4.
@@ -54,7 +54,7 @@ JobId=1 ArrayJobId=1 ArrayTaskId=2 JobName=sweep
 JobId=18 ArrayJobId=1 ArrayTaskId=3 JobName=sweep
      Nodes=other CPU_IDs=0 Mem=1 GRES=";
     let devices = vec!["gpu:a100:2".to_owned(), "gpu:t4:1".to_owned()];
-    let first = Grant { nodes: "n[1-2]".into(), cores: 6, mebibytes: 200, devices };
-    let second = Grant { nodes: "n3".into(), cores: 1, mebibytes: 0, devices: Vec::new() };
+    let first = NodeResources { nodes: "n[1-2]".into(), cores: 6, mebibytes: 200, devices };
+    let second = NodeResources { nodes: "n3".into(), cores: 1, mebibytes: 0, devices: Vec::new() };
     assert_eq!(read(listing, "1"), [first, second]);
 }

@@ -38,20 +38,20 @@ pub use self::sbatch::Sbatch;
 pub(crate) use self::shell::Agent;
 use self::shell::{Connection, Shell};
 use self::work::Commands;
-pub(crate) use self::work::{Preparation, PreparedMachine, Work};
-use crate::link::{End, Link, Mode};
+pub(crate) use self::work::{Preparation, PreparedMachine, TaskKind};
+use crate::link::{Link, LinkEnding, Mode};
 pub use crate::machine_states::MachineStates;
 use crate::machine_states::State;
-use crate::protocol::{AttemptError, Ready};
+use crate::protocol::{AttemptError, HostCapacity};
 use crate::resources::{Resources, SlotCount};
 use crate::sent::Address;
-use crate::worker::{Assignment, Contact, MachineWorker, Submitter};
+use crate::worker::{Assignment, HostContact, MachineWorker, Submitter};
 use crate::{Invalid, Warn};
 
 /// The first and the longest pause before a machine is tried again.
 const RETRY_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// A machine that has not answered in this time is named at the end.
-const SLOW_START: Duration = Duration::from_secs(3);
+const SLOW_START_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// Where the machines come from.
 #[derive(Default)]
@@ -64,7 +64,7 @@ pub struct Sources {
 
 pub struct Pool<'a> {
     client: &'a Client,
-    work: Box<dyn Work + 'a>,
+    work: Box<dyn TaskKind + 'a>,
     status: &'a Status,
     machine_states: &'a MachineStates,
     lease: Duration,
@@ -81,7 +81,7 @@ pub struct Pool<'a> {
 }
 
 /// Why a machine works no longer.
-enum Ending {
+enum StopReason {
     /// The job or the run is over, or the machine is idle.
     Done,
     /// Another try would end in the same way.
@@ -131,7 +131,7 @@ impl<'a> Pool<'a> {
     /// Returns a pool whose machines run a task on each core.
     pub(crate) fn of(
         client: &'a Client,
-        work: impl Work + 'a,
+        work: impl TaskKind + 'a,
         status: &'a Status,
         machine_states: &'a MachineStates,
         lease: Duration,
@@ -215,29 +215,30 @@ impl<'a> Pool<'a> {
         for tries in 1.. {
             let began = Instant::now();
             let text = match self.run_machine(login, None).await? {
-                Ending::Done
-                    if machine_states.is_starting(name) && began.elapsed() > SLOW_START =>
+                StopReason::Done
+                    if machine_states.is_starting(name)
+                        && began.elapsed() > SLOW_START_THRESHOLD =>
                 {
                     (self.warn)(&format!(
                         "{name} has run no task, because it was not ready in time"
                     ));
                     break;
                 }
-                Ending::Done => break,
-                Ending::Unfit(reason) => {
+                StopReason::Done => break,
+                StopReason::Unfit(reason) => {
                     machine_states.set(name, State::Unfit(reason));
                     break;
                 }
-                Ending::Unreachable(reason) if login.is_node && slurm::says_ended(&reason) => {
+                StopReason::Unreachable(reason) if login.is_node && slurm::says_ended(&reason) => {
                     machine_states.set(name, State::Unfit("its allocation has ended".to_owned()));
                     break;
                 }
-                Ending::Unreachable(reason) => {
+                StopReason::Unreachable(reason) => {
                     let text = format!("cannot reach {name}, and tries again: {reason}");
                     machine_states.set(name, State::Unreachable { tries, reason });
                     text
                 }
-                Ending::Lost(reason) => {
+                StopReason::Lost(reason) => {
                     if began.elapsed() > RETRY_PAUSE.1 {
                         pause = RETRY_PAUSE.0;
                     }
@@ -262,21 +263,27 @@ impl<'a> Pool<'a> {
     }
 
     /// Starts a process on a machine, and passes it tasks until it is `idle` for this long.
-    async fn run_machine(&self, login: &Login, idle: Option<Duration>) -> Result<Ending, Error> {
+    async fn run_machine(
+        &self,
+        login: &Login,
+        idle: Option<Duration>,
+    ) -> Result<StopReason, Error> {
         // Slurm ends a step whose connection is gone, and the hosts of calls have no grace time.
         let can_reconnect = !login.is_node && !self.grace.is_zero();
         let reconnector = can_reconnect.then(|| Reconnector::new(login, self.grace, self.warn));
         let arguments =
-            reconnector.as_ref().map(|reconnector| reconnector.arguments(&self.status.name));
+            reconnector.as_ref().map(|reconnector| reconnector.host_arguments(&self.status.name));
         let agent = match &arguments {
             Some(arguments) => Agent::Own { arguments, path: "" },
-            None => self.work.agent(),
+            None => self.work.agent_program(),
         };
 
         let start = Shell::start(login, self.setup, agent);
         let started = match self.stop.run_until_cancelled(start).await {
-            None => return Ok(Ending::Done),
-            Some(Err(Ending::Unfit(reason))) => return Ok(self.report_unfit(&login.name, reason)),
+            None => return Ok(StopReason::Done),
+            Some(Err(StopReason::Unfit(reason))) => {
+                return Ok(self.report_unfit(&login.name, reason));
+            }
             Some(Err(ending)) => return Ok(ending),
             Some(Ok(started)) => started,
         };
@@ -286,8 +293,10 @@ impl<'a> Pool<'a> {
             None => Box::pin(self.use_connection(started, login, idle)).await?,
         };
         Ok(match ending {
-            Ending::Lost(reason) => Ending::Lost(exit_message.unwrap_or(reason)),
-            Ending::Unreachable(reason) => Ending::Unreachable(exit_message.unwrap_or(reason)),
+            StopReason::Lost(reason) => StopReason::Lost(exit_message.unwrap_or(reason)),
+            StopReason::Unreachable(reason) => {
+                StopReason::Unreachable(exit_message.unwrap_or(reason))
+            }
             ending => ending,
         })
     }
@@ -298,16 +307,16 @@ impl<'a> Pool<'a> {
         (shell, connection): (Shell, Connection),
         login: &Login,
         idle: Option<Duration>,
-    ) -> Result<(Ending, Option<String>), Error> {
+    ) -> Result<(StopReason, Option<String>), Error> {
         let link = Link::new(connection, Mode::Client);
         let end = link.ended();
         let ending = self.use_link(link, Some(login), idle, shell.has_crashed()).await?;
 
         let exit_message = match end.await {
-            End::Silent => {
+            LinkEnding::Silent => {
                 Some(format!("the connection was silent for {}", format_duration(self.lease)))
             }
-            End::Closed => shell.finish().await,
+            LinkEnding::Closed => shell.wait_for_exit().await,
         };
         Ok((ending, exit_message))
     }
@@ -318,12 +327,13 @@ impl<'a> Pool<'a> {
         reconnector: &Reconnector<'_>,
         first: (Shell, Connection),
         login: &Login,
-    ) -> Result<(Ending, Option<String>), Error> {
+    ) -> Result<(StopReason, Option<String>), Error> {
         let (link, session) = Link::resumable(Mode::Client);
         let (crash, has_crashed) = oneshot::channel();
         let work = self.use_link(link, Some(login), None, has_crashed.map(|told| told.is_ok()));
 
-        let (ending, exit_message) = tokio::join!(work, reconnector.hold(session, first, crash));
+        let (ending, exit_message) =
+            tokio::join!(work, reconnector.keep_connected(session, first, crash));
         Ok((ending?, exit_message))
     }
 
@@ -336,7 +346,7 @@ impl<'a> Pool<'a> {
                 ending = guests.try_next(), if !guests.is_empty() => drop(ending?),
                 connection = meeting.next() => {
                     let link = Link::new(connection?, Mode::Client);
-                    let has_crashed = link.ended().map(|end| end == End::Closed);
+                    let has_crashed = link.ended().map(|end| end == LinkEnding::Closed);
                     guests.push(self.use_link(link, None, None, has_crashed));
                 }
             }
@@ -351,7 +361,7 @@ impl<'a> Pool<'a> {
         login: Option<&Login>,
         idle: Option<Duration>,
         has_crashed: impl Future<Output = bool> + Send + 'static,
-    ) -> Result<Ending, Error> {
+    ) -> Result<StopReason, Error> {
         let start = self.work.prepare_machine(
             link,
             login.and_then(|login| login.cores),
@@ -360,16 +370,18 @@ impl<'a> Pool<'a> {
         let (briefed, ready) =
             match (self.stop.run_until_cancelled(start).await.transpose()?, login) {
                 (Some(Ok(started)), _) => started,
-                (None, _) => return Ok(Ending::Done),
+                (None, _) => return Ok(StopReason::Done),
                 (Some(Err(AttemptError::OfMachine(reason))), Some(login)) => {
                     return Ok(self.report_unfit(&login.name, reason));
                 }
-                (Some(Err(_)), _) => return Ok(Ending::Unreachable(BROKEN.to_owned())),
+                (Some(Err(_)), _) => {
+                    return Ok(StopReason::Unreachable(CONNECTION_CLOSED.to_owned()));
+                }
             };
 
         let name = login.map_or(&ready.name, |login| &login.name).clone();
         let slots = ready.slots.unwrap_or_else(|| self.slots.of(ready.cores));
-        let ready = Ready { slots: Some(slots), ..ready };
+        let ready = HostCapacity { slots: Some(slots), ..ready };
         if login.is_some_and(|login| login.is_node) {
             self.latest_size.store(ready.tasks_at_once().max(1), Ordering::Relaxed);
         }
@@ -378,7 +390,7 @@ impl<'a> Pool<'a> {
         let worker = if login.is_some() { worker } else { worker.unlisted() };
         let contact = briefed.contact();
         let member = MachineWorker::new(self.client, &name, worker, &contact.tasks, self.warn);
-        let _working = self.machine_states.occupy(&name);
+        let _working = self.machine_states.count_link(&name);
         self.stop.run_until_cancelled(self.machine_states.first_answers(self.patience)).await;
 
         let status = self.status;
@@ -386,39 +398,41 @@ impl<'a> Pool<'a> {
         let mut ending = None;
         tokio::select! {
             biased;
-            never = member.publish() => match never {},
+            never = member.publish_in_roster() => match never {},
             never = drain_at_end(&member, contact, idle, &mut ending) => match never {},
-            result = member.take_part(status, work) => result?,
+            result = member.join_job(status, work) => result?,
         }
 
         contact.link.close();
         Ok(match member.reason_for_leaving(&status.name) {
-            Some(reason) => Ending::Unfit(reason),
-            None => ending.unwrap_or(Ending::Done),
+            Some(reason) => StopReason::Unfit(reason),
+            None => ending.unwrap_or(StopReason::Done),
         })
     }
 
-    fn report_unfit(&self, name: &str, reason: String) -> Ending {
+    fn report_unfit(&self, name: &str, reason: String) -> StopReason {
         (self.warn)(&format!("{name} cannot run the job `{}`: {reason}", self.status.name));
-        Ending::Unfit(reason)
+        StopReason::Unfit(reason)
     }
 }
 
-const BROKEN: &str = "the connection has closed";
+const CONNECTION_CLOSED: &str = "the connection has closed";
 
 async fn drain_at_end(
     member: &MachineWorker,
-    contact: &Contact,
+    contact: &HostContact,
     idle: Option<Duration>,
-    ending: &mut Option<Ending>,
+    ending: &mut Option<StopReason>,
 ) -> Infallible {
     let slots = member.worker.slots();
-    let idle = OptionFuture::from(idle.map(|time| contact.tasks.idle_for(time)));
+    let idle = OptionFuture::from(idle.map(|time| contact.tasks.wait_until_idle_for(time)));
 
     *ending = Some(tokio::select! {
-        left = contact.leaving() => Ending::Lost(left.unwrap_or_else(|_| BROKEN.to_owned())),
-        () = slots.draining() => Ending::Unfit("it was drained".to_owned()),
-        Some(()) = idle => Ending::Done,
+        left = contact.wait_until_leaving() => {
+            StopReason::Lost(left.unwrap_or_else(|_| CONNECTION_CLOSED.to_owned()))
+        }
+        () = slots.draining() => StopReason::Unfit("it was drained".to_owned()),
+        Some(()) = idle => StopReason::Done,
     });
     slots.drain();
     pending().await

@@ -13,10 +13,10 @@ use elf::endian::AnyEndian;
 use tokio::sync::OnceCell;
 
 /// All machines get the same bytes. It is `None` if this machine has no `gzip`.
-static COMPRESSED: OnceCell<Option<Vec<u8>>> = OnceCell::const_new();
+static COMPRESSED_PROGRAM: OnceCell<Option<Vec<u8>>> = OnceCell::const_new();
 
 /// The numbers of a version of the GNU C library.
-type Glibc = Vec<u32>;
+type GlibcVersion = Vec<u32>;
 
 pub(super) struct Program {
     /// Its name on a disk that other machines can share.
@@ -29,7 +29,7 @@ pub(super) struct Program {
 }
 
 impl Program {
-    pub(super) fn own() -> io::Result<Self> {
+    pub(super) fn current_executable() -> io::Result<Self> {
         let path = std::env::current_exe()?;
         let source = althing_os::process::own_program().unwrap_or_else(|| path.clone());
         let found = source.metadata()?;
@@ -39,7 +39,7 @@ impl Program {
 
     /// Fails with [`io::ErrorKind::Unsupported`] if a machine cannot run it. `system` is what
     /// `uname -sm` prints there, and `library` what `getconf GNU_LIBC_VERSION` does.
-    pub(super) fn require_fit(&self, system: &str, library: &str) -> io::Result<()> {
+    pub(super) fn require_runnable_on(&self, system: &str, library: &str) -> io::Result<()> {
         let unsupported = |reason: String| Err(io::Error::new(io::ErrorKind::Unsupported, reason));
         let own = rustix::system::uname();
         let own = [own.sysname(), own.machine()].map(|name| name.to_string_lossy()).join(" ");
@@ -70,10 +70,10 @@ impl Program {
                 Command::new("gzip").arg("-1").stdin(source).stderr(Stdio::null()).output();
             output.ok().filter(|output| output.status.success()).map(|output| output.stdout)
         };
-        COMPRESSED.get_or_init(|| blocking(compress)).await.as_deref()
+        COMPRESSED_PROGRAM.get_or_init(|| blocking(compress)).await.as_deref()
     }
 
-    fn needed_glibc(&self) -> Option<Glibc> {
+    fn needed_glibc(&self) -> Option<GlibcVersion> {
         let mut program =
             ElfStream::<AnyEndian, _>::open_stream(File::open(&self.source).ok()?).ok()?;
         let symbols = program.dynamic_symbol_table().ok()??.0.len();
@@ -85,6 +85,6 @@ impl Program {
     }
 }
 
-fn parse_version(text: &str) -> Option<Glibc> {
+fn parse_version(text: &str) -> Option<GlibcVersion> {
     text.split('.').map(|number| number.parse().ok()).collect()
 }

@@ -11,10 +11,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::shell::{Agent, Connection, Shell};
-use super::{BROKEN, Ending, Login};
+use super::{CONNECTION_CLOSED, Login, StopReason};
 use crate::Warn;
 use crate::host::{AGENT_FLAG, ATTACH_FLAG};
-use crate::link::{Break, End, Session};
+use crate::link::{Disconnect, LinkEnding, Session};
 
 /// The first and the longest pause between two logins.
 const LOGIN_PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(10));
@@ -42,7 +42,7 @@ impl<'a> Reconnector<'a> {
     }
 
     /// Returns the arguments of the host's process.
-    pub(super) fn arguments(&self, job: &str) -> String {
+    pub(super) fn host_arguments(&self, job: &str) -> String {
         let own_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let job_on_host = format!("{own_name} {job} {}", self.login.name);
         let job_socket = format!("{:08x}", crc32c::crc32c(job_on_host.as_bytes()));
@@ -52,7 +52,7 @@ impl<'a> Reconnector<'a> {
 
     /// Carries `session` until its link is closed or given up, and returns the reason if there is
     /// one. It tells `crash` if the host's process has died.
-    pub(super) async fn hold(
+    pub(super) async fn keep_connected(
         &self,
         mut session: Session,
         first: (Shell, Connection),
@@ -63,30 +63,33 @@ impl<'a> Reconnector<'a> {
         let mut outage: Option<Outage> = None;
         loop {
             // A Tokio task of its own lets each host's traffic use another core.
-            let carry = async move { (session.carry(connection).await, session) };
+            let carry = async move { (session.use_connection(connection).await, session) };
             let carried;
             (carried, session) = AbortOnDropHandle::new(althing_spawn::task(carry)).await.ok()?;
-            let Err(Break { end, was_answered }) = carried else {
+            let Err(Disconnect { end, was_answered }) = carried else {
                 // The run can end before the silence has lasted for a lease.
                 if session.heartbeat_check()() {
-                    self.warn_of_commands_left(End::Silent);
+                    self.warn_of_commands_left(LinkEnding::Silent);
                 }
                 drop((session, crash));
-                return shell.finish().await;
+                return shell.wait_for_exit().await;
             };
 
-            if end == End::Closed && shell.has_crashed().await {
+            if end == LinkEnding::Closed && shell.has_crashed().await {
                 let _ = crash.send(());
                 drop(session);
-                return shell.finish().await;
+                return shell.wait_for_exit().await;
             }
-            if end == End::Closed && !was_answered {
-                return outage.map(|_| "its worker has ended".to_owned()).or(shell.finish().await);
+            if end == LinkEnding::Closed && !was_answered {
+                return outage
+                    .map(|_| "its worker has ended".to_owned())
+                    .or(shell.wait_for_exit().await);
             }
             drop(shell);
 
             outage.take_if(|_| was_answered);
-            let outage = outage.get_or_insert_with(|| self.begin_outage(end, session.silence()));
+            let outage =
+                outage.get_or_insert_with(|| self.begin_outage(end, session.silence_limit()));
             let attached = tokio::select! {
                 attached = timeout_at(outage.deadline, self.log_in(&program)) => attached,
                 () = session.closed() => {
@@ -102,8 +105,8 @@ impl<'a> Reconnector<'a> {
         }
     }
 
-    fn warn_of_commands_left(&self, end: End) {
-        if end == End::Silent {
+    fn warn_of_commands_left(&self, end: LinkEnding) {
+        if end == LinkEnding::Silent {
             (self.warn)(&format!(
                 "the run has not reached {}; any commands there go on until --reconnect has passed \
                  or the job runs there again",
@@ -112,10 +115,13 @@ impl<'a> Reconnector<'a> {
         }
     }
 
-    fn begin_outage(&self, end: End, lease: Duration) -> Outage {
+    fn begin_outage(&self, end: LinkEnding, lease: Duration) -> Outage {
         let after = |wait| Instant::now() + Duration::min(wait, WAIT_MAX);
-        if end == End::Closed {
-            return Outage { deadline: after(self.grace.min(lease)), reason: BROKEN.to_owned() };
+        if end == LinkEnding::Closed {
+            return Outage {
+                deadline: after(self.grace.min(lease)),
+                reason: CONNECTION_CLOSED.to_owned(),
+            };
         }
 
         let grace = format_duration(self.grace);
@@ -133,7 +139,7 @@ impl<'a> Reconnector<'a> {
         loop {
             match Shell::start(self.login, None, Agent::Own { arguments: &arguments, path }).await {
                 Ok(attached) => return Ok(attached),
-                Err(Ending::Unfit(reason)) => return Err(reason),
+                Err(StopReason::Unfit(reason)) => return Err(reason),
                 Err(_) => sleep(pause).await,
             }
             pause = (pause * 2).min(LOGIN_PAUSE.1);

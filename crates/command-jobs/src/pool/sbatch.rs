@@ -13,20 +13,20 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::allocation::Allocation;
-use super::{Ending, Pool, slurm};
+use super::{Pool, StopReason, slurm};
 use crate::Invalid;
 use crate::machine_states::State;
 use crate::resources::Resources;
 
 const SOURCE_NAME: &str = "Slurm";
 /// The number of batch jobs that wait in Slurm's queue.
-const QUEUED_MAX: usize = 8;
+const PENDING_JOBS_MAX: usize = 8;
 /// The first and the longest pause between two looks at Slurm's queue, which all its users share.
 const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
 /// The pause after a refused submission, as at a limit of the account.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(30);
 /// What `sbatch` says if its controller is down or busy.
-const OUTAGES: [&str; 3] = ["timed out", "Unable to contact", "does not answer"];
+const OUTAGE_MESSAGES: [&str; 3] = ["timed out", "Unable to contact", "does not answer"];
 /// The run stops submitting after this many rounds of allocations that end before any task
 /// finishes.
 const FAILED_ROUNDS_MAX: usize = 3;
@@ -102,7 +102,8 @@ impl Sbatch {
         let (granting, granted) = mpsc::channel(1);
         let granted =
             unfold(granted, async |mut granted| Some((Ok(granted.recv().await?), granted)));
-        let work = granted.try_for_each_concurrent(None, |allocation| scaler.work(allocation));
+        let work = granted
+            .try_for_each_concurrent(None, |allocation| scaler.work_in_allocation(allocation));
 
         let submit = async {
             let mut queued = Vec::new();
@@ -121,20 +122,20 @@ impl Sbatch {
 }
 
 impl Scaler<'_> {
-    async fn work(&self, allocation: Allocation) -> Result<(), Error> {
+    async fn work_in_allocation(&self, allocation: Allocation) -> Result<(), Error> {
         let (place, ending) = match slurm::nodes_of(&allocation.id).await {
             Ok(nodes) => {
                 let ending = self.pool.run_machine(&nodes[0], Some(self.settings.idle)).await?;
                 (format!(" on {}", nodes[0].name), ending)
             }
-            Err(complaint) => (String::new(), Ending::Unreachable(complaint)),
+            Err(complaint) => (String::new(), StopReason::Unreachable(complaint)),
         };
 
         match ending {
-            Ending::Done => {}
+            StopReason::Done => {}
             // The next node is likely to be unfit too, so this counts as several early ends.
-            Ending::Unfit(reason) => self.note_early_end(FAILED_ROUNDS_MAX - 1, reason),
-            Ending::Lost(reason) | Ending::Unreachable(reason) => {
+            StopReason::Unfit(reason) => self.note_early_end(FAILED_ROUNDS_MAX - 1, reason),
+            StopReason::Lost(reason) | StopReason::Unreachable(reason) => {
                 (self.pool.warn)(&format!(
                     "the run lost Slurm's job {}{place}; its tasks go back: {reason}",
                     allocation.id
@@ -187,14 +188,14 @@ impl Scaler<'_> {
                 queued.clear();
             }
 
-            while queued.len() < wanted.saturating_sub(self.running.get()).min(QUEUED_MAX)
+            while queued.len() < wanted.saturating_sub(self.running.get()).min(PENDING_JOBS_MAX)
                 && next_submission <= Instant::now()
             {
                 match Allocation::submit(&status.name, &self.settings.options).await {
                     Ok(allocation) => queued.push(allocation),
                     Err(reason)
                         if peak_workers == 0
-                            && !OUTAGES.iter().any(|outage| reason.contains(outage)) =>
+                            && !OUTAGE_MESSAGES.iter().any(|outage| reason.contains(outage)) =>
                     {
                         return Ok(format!(
                             "`sbatch {}` says: {reason}",
@@ -233,7 +234,7 @@ impl Scaler<'_> {
         }
 
         let jobs = Vec::from_iter(queued.iter().map(|allocation| &*allocation.id)).join(",");
-        let listing = match slurm::ask(
+        let listing = match slurm::run_slurm_program(
             "squeue",
             &["--noheader", "--all", "--format=%i|%T|%C|%r", "--jobs", &jobs],
         )

@@ -16,17 +16,17 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::program::Program;
-use super::{BROKEN, Ending, Login, slurm};
+use super::{CONNECTION_CLOSED, Login, StopReason, slurm};
 use crate::host::{AGENT_VERSION, AGENT_VERSION_FLAG};
 use crate::link::wire::{CHUNK_BYTES, WireReader};
 
 /// The exit codes of `start.sh`.
-const CRASH_CODE: i32 = 70;
-const UNFIT_CODE: i32 = 71;
+const EXIT_CODE_CRASHED: i32 = 70;
+const EXIT_CODE_UNFIT_HOST: i32 = 71;
 /// The exit code if the agent that the machine must have does not start.
-const LACKING_CODE: i32 = 72;
+const EXIT_CODE_NO_AGENT: i32 = 72;
 /// The exit code if the user's setup command fails.
-const SETUP_CODE: i32 = 73;
+const EXIT_CODE_SETUP_FAILED: i32 = 73;
 /// Maximum wait for each step of the start.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum wait for an exit: after the link has broken, and while the other side cleans up.
@@ -34,12 +34,12 @@ const EXIT_TIMEOUT: (Duration, Duration) = (Duration::from_secs(2), Duration::fr
 /// How much a login may print before the dialogue, and how much of its standard error is kept.
 const TEXT_BYTES_MAX: (u64, usize) = (1 << 20, 2048);
 /// What `ssh` prints if another try could only lock the account.
-const REFUSALS: [&str; 3] =
+const LOGIN_REFUSALS: [&str; 3] =
     ["Permission denied (", "Host key verification failed", "Too many authentication failures"];
 
 /// Limits the uploads at the same time. More would share the network, and let no machine start
 /// sooner.
-static UPLOADS: Semaphore = Semaphore::const_new(4);
+static UPLOAD_PERMITS: Semaphore = Semaphore::const_new(4);
 
 /// The local process of `ssh` or `srun`. Dropping it kills that.
 pub(super) struct Shell {
@@ -71,16 +71,16 @@ impl Shell {
         login: &Login,
         setup: Option<&str>,
         agent: Agent<'_>,
-    ) -> Result<(Self, Connection), Ending> {
+    ) -> Result<(Self, Connection), StopReason> {
         let program = &login.command[0];
         let mut command =
-            if login.is_node { slurm::command(program) } else { Command::new(program) };
+            if login.is_node { slurm::slurm_command(program) } else { Command::new(program) };
         // Ctrl-C must leave the link open until the commands have ended.
         command.args(&login.command[1..]).process_group(0).kill_on_drop(true);
         let child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut child =
-            child.map_err(|error| Ending::Unfit(format!("cannot run `{program}`: {error}")))?;
+            child.map_err(|error| StopReason::Unfit(format!("cannot run `{program}`: {error}")))?;
 
         let mut to = child.stdin.take().expect("it is a pipe");
         let mut from = BufReader::new(child.stdout.take().expect("it is a pipe"));
@@ -106,7 +106,7 @@ impl Shell {
             }
             Err(error) => {
                 drop(to);
-                Err(timeout(EXIT_TIMEOUT.0, exit).await.unwrap_or_default().explain(&error))
+                Err(timeout(EXIT_TIMEOUT.0, exit).await.unwrap_or_default().stop_reason(&error))
             }
         }
     }
@@ -115,19 +115,19 @@ impl Shell {
         let exit = self.exit.clone();
         async move {
             let exit = timeout(EXIT_TIMEOUT.0, exit).await;
-            exit.is_ok_and(|exit| exit.code == Some(CRASH_CODE))
+            exit.is_ok_and(|exit| exit.code == Some(EXIT_CODE_CRASHED))
         }
     }
 
     /// Waits for the exit, and returns its reason if it has one.
-    pub(super) async fn finish(self) -> Option<String> {
+    pub(super) async fn wait_for_exit(self) -> Option<String> {
         let exit = timeout(EXIT_TIMEOUT.1, self.exit).await.ok()?;
         match exit.code {
             _ if exit.errors.contains("DUE TO TIME LIMIT") => {
                 Some("its time limit has passed; a task must fit into --time of sbatch".to_owned())
             }
             Some(0) => None,
-            Some(CRASH_CODE) => Some("its process has died".to_owned()),
+            Some(EXIT_CODE_CRASHED) => Some("its process has died".to_owned()),
             _ => exit.last_line().map(str::to_owned),
         }
     }
@@ -141,33 +141,35 @@ impl Exit {
             .rfind(|line| !line.is_empty())
     }
 
-    fn explain(&self, error: &io::Error) -> Ending {
-        let said = self.last_line().unwrap_or(BROKEN);
+    fn stop_reason(&self, error: &io::Error) -> StopReason {
+        let said = self.last_line().unwrap_or(CONNECTION_CLOSED);
         let install = |why: &str| {
             let version = env!("CARGO_PKG_VERSION");
-            Ending::Unfit(format!(
+            StopReason::Unfit(format!(
                 "cannot bring this program there: {why}; install althing {version} on it"
             ))
         };
 
         match error.kind() {
             io::ErrorKind::Unsupported => install(&error.to_string()),
-            io::ErrorKind::TimedOut => Ending::Unreachable("it does not answer".to_owned()),
-            _ if self.code == Some(UNFIT_CODE) => install(said),
-            _ if self.code == Some(LACKING_CODE) => Ending::Unfit(format!(
+            io::ErrorKind::TimedOut => StopReason::Unreachable("it does not answer".to_owned()),
+            _ if self.code == Some(EXIT_CODE_UNFIT_HOST) => install(said),
+            _ if self.code == Some(EXIT_CODE_NO_AGENT) => StopReason::Unfit(format!(
                 "its worker does not start (choose its Python with `python=`): {said}"
             )),
-            _ if self.code == Some(SETUP_CODE) => Ending::Unfit(match self.last_line() {
-                Some(said) => format!("its --setup has failed: {said}"),
-                None => "its --setup has failed".to_owned(),
-            }),
-            _ if REFUSALS.iter().any(|refusal| self.errors.contains(refusal)) => {
-                Ending::Unfit(format!(
+            _ if self.code == Some(EXIT_CODE_SETUP_FAILED) => {
+                StopReason::Unfit(match self.last_line() {
+                    Some(said) => format!("its --setup has failed: {said}"),
+                    None => "its --setup has failed".to_owned(),
+                })
+            }
+            _ if LOGIN_REFUSALS.iter().any(|refusal| self.errors.contains(refusal)) => {
+                StopReason::Unfit(format!(
                     "{said}; `ssh` must log in without a prompt, so check the host's key once, \
                      and use ssh-agent or ControlMaster"
                 ))
             }
-            _ => Ending::Unreachable(said.to_owned()),
+            _ => StopReason::Unreachable(said.to_owned()),
         }
     }
 }
@@ -199,8 +201,8 @@ async fn set_up(
 ) -> io::Result<()> {
     // The input is the dialogue, which neither the profile nor `code` may read.
     let script = format!(
-        "trap 'exit {SETUP_CODE}' EXIT; printf '\\nalthing-says began\\n'; eval \"$1\" >&2 3<&- && \
-         printf '\\nalthing-says ended\\n' && exec sh <&3 3<&-"
+        "trap 'exit {EXIT_CODE_SETUP_FAILED}' EXIT; printf '\\nalthing-says began\\n'; \
+         eval \"$1\" >&2 3<&- && printf '\\nalthing-says ended\\n' && exec sh <&3 3<&-"
     );
 
     // Only a login shell has `module`, and `source` needs bash.
@@ -225,8 +227,8 @@ async fn start_installed(
 ) -> io::Result<String> {
     // The shell reads a whole line before it runs any of it.
     let line = format!(
-        "trap : HUP INT TERM; sh -c {} && exit; [ $? -gt 128 ] && exit {CRASH_CODE}; \
-         exit {LACKING_CODE}\n",
+        "trap : HUP INT TERM; sh -c {} && exit; [ $? -gt 128 ] && exit {EXIT_CODE_CRASHED}; \
+         exit {EXIT_CODE_NO_AGENT}\n",
         quote(code)
     );
     to.write_all(line.as_bytes()).await?;
@@ -244,13 +246,13 @@ async fn start_own_program(
     from: &mut BufReader<ChildStdout>,
     to: &mut ChildStdin,
 ) -> io::Result<String> {
-    let program = Program::own()?;
+    let program = Program::current_executable()?;
     let variables = [
         ("version", AGENT_VERSION),
         ("version_flag", AGENT_VERSION_FLAG),
         ("arguments", arguments),
-        ("crash_code", &CRASH_CODE.to_string()),
-        ("unfit_code", &UNFIT_CODE.to_string()),
+        ("crash_code", &EXIT_CODE_CRASHED.to_string()),
+        ("unfit_code", &EXIT_CODE_UNFIT_HOST.to_string()),
         ("size", &program.size.to_string()),
         ("build", &program.build),
         ("srun", if login.is_node { include_str!("srun.sh") } else { "" }),
@@ -264,7 +266,7 @@ async fn start_own_program(
         return Ok(said);
     };
 
-    program.require_fit(system, library)?;
+    program.require_runnable_on(system, library)?;
     let compressed = if unpacker.is_empty() { None } else { program.compressed().await };
     match compressed {
         Some(bytes) => upload(bytes, &format!("{} gzip -d", bytes.len()), to).await?,
@@ -286,7 +288,7 @@ async fn read_announcement(from: &mut BufReader<ChildStdout>) -> io::Result<Stri
 
 /// The `title` has the size of the `program`, and the command that unpacks it.
 async fn upload(mut program: impl WireReader, title: &str, to: &mut ChildStdin) -> io::Result<()> {
-    let _turn = UPLOADS.acquire().await;
+    let _turn = UPLOAD_PERMITS.acquire().await;
     to.write_all(format!("{title}\n").as_bytes()).await?;
 
     let mut chunk = vec![0; CHUNK_BYTES];

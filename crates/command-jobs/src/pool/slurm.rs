@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::process::Command;
 
 use super::Login;
-use super::grant::{self, Grant};
+use super::grant::{self, NodeResources};
 
 /// The name of the step that runs tasks.
 pub(super) const STEP_NAME: &str = "althing";
@@ -15,10 +15,10 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The starts of the variables that would reshape a step or a batch job, and by which `squeue` and
 /// `scancel` would pass over a job.
-const CLEARED: [&str; 6] =
+const CLEARED_VARIABLE_PREFIXES: [&str; 6] =
     ["SLURM_", "SRUN_", "SQUEUE_", "SCANCEL_", "SBATCH_WAIT", "SBATCH_ARRAY"];
 /// What follows `SLURM_` in those that lead to the cluster, or that only inform a task.
-const KEPT: [&str; 9] =
+const KEPT_SLURM_VARIABLES: [&str; 9] =
     ["CONF", "JWT", "SACK", "CLUSTERS", "WORKING_CLUSTER", "SUBMIT_", "ARRAY_", "TMP", "SCRATCH"];
 /// One process with all cores and all memory that the job has on its node.
 const STEP_OPTIONS: &str =
@@ -36,21 +36,21 @@ pub(super) fn says_ended(complaint: &str) -> bool {
 
 /// Asks Slurm for the nodes of a job that runs.
 pub(super) async fn nodes_of(job: &str) -> Result<Vec<Login>, String> {
-    let listing = ask("scontrol", &["--details", "show", "job", job]).await?;
+    let listing = run_slurm_program("scontrol", &["--details", "show", "job", job]).await?;
     let mut nodes = Vec::new();
     for grant in grant::read(&listing, job) {
         let names = if grant.nodes.contains(['[', ',']) {
-            ask("scontrol", &["show", "hostnames", &grant.nodes]).await?
+            run_slurm_program("scontrol", &["show", "hostnames", &grant.nodes]).await?
         } else {
             grant.nodes.clone()
         };
-        nodes.extend(names.lines().map(|name| node(job, name, &grant)));
+        nodes.extend(names.lines().map(|name| login_for_node(job, name, &grant)));
     }
 
     if nodes.is_empty() { Err(format!("Slurm's job {job} has no node")) } else { Ok(nodes) }
 }
 
-fn node(job: &str, name: &str, grant: &Grant) -> Login {
+fn login_for_node(job: &str, name: &str, grant: &NodeResources) -> Login {
     let mut command = vec![
         "srun".to_owned(),
         format!("--job-name={STEP_NAME}"),
@@ -72,7 +72,7 @@ fn node(job: &str, name: &str, grant: &Grant) -> Login {
     Login { name: name.to_owned(), cores: Some(grant.cores), command, is_node: true }
 }
 
-pub(super) fn command(program: &str) -> Command {
+pub(super) fn slurm_command(program: &str) -> Command {
     let mut command = Command::new(program);
     for (name, _) in env::vars_os() {
         if is_cleared(&name.to_string_lossy()) {
@@ -83,14 +83,15 @@ pub(super) fn command(program: &str) -> Command {
 }
 
 fn is_cleared(variable: &str) -> bool {
-    let is_kept = |rest: &str| KEPT.iter().any(|start| rest.starts_with(start));
-    CLEARED.iter().any(|start| variable.starts_with(start))
+    let is_kept = |rest: &str| KEPT_SLURM_VARIABLES.iter().any(|start| rest.starts_with(start));
+    CLEARED_VARIABLE_PREFIXES.iter().any(|start| variable.starts_with(start))
         && !variable.strip_prefix("SLURM_").is_some_and(is_kept)
 }
 
 /// Returns the output of one of Slurm's programs, or its complaint.
-pub(super) async fn ask(program: &str, arguments: &[&str]) -> Result<String, String> {
-    let answer = command(program).args(arguments).stdin(Stdio::null()).kill_on_drop(true).output();
+pub(super) async fn run_slurm_program(program: &str, arguments: &[&str]) -> Result<String, String> {
+    let answer =
+        slurm_command(program).args(arguments).stdin(Stdio::null()).kill_on_drop(true).output();
     match tokio::time::timeout(ANSWER_TIMEOUT, answer).await {
         Err(_) => Err(format!("`{program}` does not answer")),
         Ok(Err(error)) => Err(format!("cannot run `{program}`: {error}")),

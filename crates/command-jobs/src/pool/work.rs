@@ -9,13 +9,13 @@ use tokio_util::sync::CancellationToken;
 use super::shell::Agent;
 use crate::host::AGENT_FLAG;
 use crate::link::Link;
-use crate::protocol::{AttemptError, Plan, Ready};
-use crate::worker::{Assignment, Contact, MachineWorker, Remote, Site, Submitter};
+use crate::protocol::{AttemptError, HostCapacity, JobPlan};
+use crate::worker::{Assignment, CommandSite, HostContact, MachineWorker, RemoteHost, Submitter};
 
 /// A kind of tasks.
-pub(crate) trait Work {
+pub(crate) trait TaskKind {
     /// Returns the process that runs them on a machine.
-    fn agent(&self) -> Agent<'_>;
+    fn agent_program(&self) -> Agent<'_>;
 
     /// Returns the name under which workers find the submitter.
     fn meeting_name(&self) -> String;
@@ -31,11 +31,11 @@ pub(crate) trait Work {
 
 /// The outer error is the engine's, and the inner one the machine's.
 pub(crate) type Preparation<'a> =
-    Result<Result<(Box<dyn PreparedMachine + 'a>, Ready), AttemptError>, Error>;
+    Result<Result<(Box<dyn PreparedMachine + 'a>, HostCapacity), AttemptError>, Error>;
 
 /// A machine that is ready for the work.
 pub(crate) trait PreparedMachine {
-    fn contact(&self) -> &Contact;
+    fn contact(&self) -> &HostContact;
 
     /// Passes on the tasks of the `job` until it has stopped, the slots drain or `stop` is
     /// cancelled.
@@ -43,7 +43,7 @@ pub(crate) trait PreparedMachine {
         &'a self,
         member: &'a Arc<MachineWorker>,
         job: u32,
-        ready: &'a Ready,
+        ready: &'a HostCapacity,
         stop: &'a CancellationToken,
     ) -> LocalBoxFuture<'a, Result<(), Error>>;
 }
@@ -55,11 +55,11 @@ pub(super) struct Commands<'a> {
 
 struct HostOfCommands<'a> {
     assignment: &'a Assignment,
-    remote: Arc<Remote>,
+    remote: Arc<RemoteHost>,
 }
 
-impl Work for Commands<'_> {
-    fn agent(&self) -> Agent<'_> {
+impl TaskKind for Commands<'_> {
+    fn agent_program(&self) -> Agent<'_> {
         Agent::Own { arguments: AGENT_FLAG, path: "" }
     }
 
@@ -75,8 +75,8 @@ impl Work for Commands<'_> {
     ) -> LocalBoxFuture<'_, Preparation<'_>> {
         let Self { assignment, submitter } = *self;
         Box::pin(async move {
-            let plan = Plan { cores, ..assignment.plan().await? };
-            let started = Remote::start(link, plan, submitter, has_crashed).await;
+            let plan = JobPlan { cores, ..assignment.plan().await? };
+            let started = RemoteHost::start(link, plan, submitter, has_crashed).await;
             Ok(started.map(|(remote, ready)| {
                 (Box::new(HostOfCommands { assignment, remote }) as _, ready)
             }))
@@ -85,7 +85,7 @@ impl Work for Commands<'_> {
 }
 
 impl PreparedMachine for HostOfCommands<'_> {
-    fn contact(&self) -> &Contact {
+    fn contact(&self) -> &HostContact {
         &self.remote.contact
     }
 
@@ -93,10 +93,10 @@ impl PreparedMachine for HostOfCommands<'_> {
         &'a self,
         member: &'a Arc<MachineWorker>,
         _: u32,
-        ready: &'a Ready,
+        ready: &'a HostCapacity,
         stop: &'a CancellationToken,
     ) -> LocalBoxFuture<'a, Result<(), Error>> {
-        let site = Site::Linked(self.remote.clone());
+        let site = CommandSite::Linked(self.remote.clone());
         Box::pin(member.dispatch(self.assignment, site, ready, stop.cancelled()))
     }
 }

@@ -19,17 +19,17 @@ use crate::scratch::create_own_folder;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// How long a job keeps its place in the line while its task is offered to other machines.
-const PLACE_KEPT: Duration = Duration::from_secs(3);
+const QUEUE_PLACE_RETENTION: Duration = Duration::from_secs(3);
 
 /// The access of one job to the account.
-pub(crate) struct Account {
+pub(crate) struct ResourceAccount {
     capacity: Capacity,
     needs: Resources,
-    waiting: Mutex<Option<Grant>>,
+    waiting: Mutex<Option<ResourceGrant>>,
 }
 
 /// An entry of the account, until it is dropped.
-pub(crate) struct Grant {
+pub(crate) struct ResourceGrant {
     entry: Entry,
     _file: NamedTempFile,
 }
@@ -47,13 +47,13 @@ enum State {
     Running { gpus: Vec<String> },
 }
 
-impl Account {
+impl ResourceAccount {
     pub(crate) fn new(capacity: Capacity, needs: Resources) -> Self {
         Self { capacity, needs, waiting: Mutex::new(None) }
     }
 
     /// Waits for the resources of one task. A cancelled call keeps its place for the next.
-    pub(crate) async fn take(&self) -> Result<Grant, String> {
+    pub(crate) async fn acquire(&self) -> Result<ResourceGrant, String> {
         let mut waiting = self.waiting.lock().await;
         loop {
             let since = waiting.as_ref().and_then(|grant| grant.entry.waits_since());
@@ -61,7 +61,7 @@ impl Account {
             let capacity = self.capacity.clone();
             let needs = self.needs;
 
-            match blocking(move || enter(&folder(), &capacity, needs, since)).await {
+            match blocking(move || register_task(&folder(), &capacity, needs, since)).await {
                 Ok(grant) if matches!(grant.entry.state, State::Running { .. }) => {
                     *waiting = None;
                     return Ok(grant);
@@ -78,7 +78,7 @@ impl Account {
     }
 }
 
-impl Grant {
+impl ResourceGrant {
     pub(crate) fn variables(&self) -> impl Iterator<Item = (&'static str, String)> {
         self.entry.needs.variables().map(|name| match name {
             GPU_VARIABLE => (name, self.entry.gpus().join(",")),
@@ -110,12 +110,12 @@ fn folder() -> PathBuf {
 }
 
 /// Adds a running task if it fits, or else a waiting task.
-fn enter(
+fn register_task(
     folder: &Path,
     capacity: &Capacity,
     needs: Resources,
     since: SystemTime,
-) -> io::Result<Grant> {
+) -> io::Result<ResourceGrant> {
     create_own_folder(folder)?;
     // A suspended worker can hold this lock, so no thread waits for it.
     let turn = File::open(folder)?;
@@ -128,20 +128,20 @@ fn enter(
             && (is_running || entry.waits_since().is_some_and(|earlier| earlier < since))
     });
 
-    let state = match fit(capacity, needs, &ahead) {
+    let state = match gpus_if_it_fits(capacity, needs, &ahead) {
         Some(gpus) => State::Running { gpus },
-        None => State::Waiting { since, until: SystemTime::now() + PLACE_KEPT },
+        None => State::Waiting { since, until: SystemTime::now() + QUEUE_PLACE_RETENTION },
     };
     let entry = Entry { scope: capacity.scope.clone(), needs, state };
 
     let file = NamedTempFile::new_in(folder)?;
     file.as_file().try_lock()?;
     fs::write(&file, serde_json::to_vec(&entry)?)?;
-    Ok(Grant { entry, _file: file })
+    Ok(ResourceGrant { entry, _file: file })
 }
 
 /// Returns the GPUs of a task that fits beside those `ahead`.
-fn fit(capacity: &Capacity, needs: Resources, ahead: &[Entry]) -> Option<Vec<String>> {
+fn gpus_if_it_fits(capacity: &Capacity, needs: Resources, ahead: &[Entry]) -> Option<Vec<String>> {
     let sum = |amount: fn(Resources) -> u64| {
         ahead.iter().map(|entry| amount(entry.needs)).fold(amount(needs), u64::saturating_add)
     };
@@ -193,9 +193,12 @@ fn a_small_task_leaves_room_for_a_large_task_that_waits() {
         entry(needs(2, 1, 6), State::Running { gpus: vec!["5".into()] }),
         entry(needs(2, 3, 0), State::Waiting { since: now, until: now }),
     ];
-    assert_eq!(fit(&capacity, needs(6, 2, 4), &ahead[..1]), Some(vec!["4".into(), "6".into()]));
-    assert_eq!(fit(&capacity, needs(4, 0, 0), &ahead), Some(Vec::new()));
+    assert_eq!(
+        gpus_if_it_fits(&capacity, needs(6, 2, 4), &ahead[..1]),
+        Some(vec!["4".into(), "6".into()])
+    );
+    assert_eq!(gpus_if_it_fits(&capacity, needs(4, 0, 0), &ahead), Some(Vec::new()));
     for too_much in [needs(5, 0, 0), needs(1, 1, 0), needs(1, 0, 5)] {
-        assert_eq!(fit(&capacity, too_much, &ahead), None, "{too_much:?}");
+        assert_eq!(gpus_if_it_fits(&capacity, too_much, &ahead), None, "{too_much:?}");
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct Capacity {
 }
 
 impl Capacity {
-    pub(crate) async fn find(
+    pub(crate) async fn detect(
         machine: &str,
         declared: Declared,
         listed_gpus: Option<String>,
@@ -48,14 +48,14 @@ impl Capacity {
         owners.extend(declared.cores.is_none().then_some("SLURM_STEP_ID"));
         let owners = Vec::from_iter(owners.iter().map(|name| env::var(name).unwrap_or_default()));
 
-        let granted = number("SLURM_CPUS_ON_NODE").and_then(|count| count.try_into().ok());
+        let granted = slurm_limit("SLURM_CPUS_ON_NODE").and_then(|count| count.try_into().ok());
         let cores = declared.cores.or(granted).unwrap_or_else(Slots::cores);
 
         Self {
             scope: format!("{machine}/{}", owners.join("/")),
             own_cores: declared.cores(),
             cores,
-            gpus: if needs.gpus > Some(0) { gpus(listed_gpus).await } else { Vec::new() },
+            gpus: if needs.gpus > Some(0) { parse_gpu_list(listed_gpus).await } else { Vec::new() },
             memory_bytes: declared.memory_bytes.unwrap_or_else(|| memory_bytes(cores)),
         }
     }
@@ -83,7 +83,7 @@ impl Capacity {
     }
 }
 
-async fn gpus(listed: Option<String>) -> Vec<String> {
+async fn parse_gpu_list(listed: Option<String>) -> Vec<String> {
     if let Some(listed) = listed.or_else(|| env::var(GPU_VARIABLE).ok()) {
         // CUDA reads up to the first invalid name, such as -1 or Slurm's `NoDevFiles`.
         let is_valid = |name: &&str| {
@@ -107,14 +107,14 @@ async fn gpus(listed: Option<String>) -> Vec<String> {
 }
 
 fn memory_bytes(cores: u32) -> u64 {
-    let for_cores = number("SLURM_MEM_PER_CPU").map(|each| each.saturating_mul(cores.into()));
-    let granted = number("SLURM_MEM_PER_NODE")
+    let for_cores = slurm_limit("SLURM_MEM_PER_CPU").map(|each| each.saturating_mul(cores.into()));
+    let granted = slurm_limit("SLURM_MEM_PER_NODE")
         .or(for_cores)
         .map(|mebibytes| mebibytes.saturating_mul(1 << 20));
     granted.into_iter().chain(althing_os::process::memory_limit()).min().unwrap_or(u64::MAX)
 }
 
 /// Reads a variable of Slurm, for which zero means no limit.
-fn number(variable: &str) -> Option<u64> {
+fn slurm_limit(variable: &str) -> Option<u64> {
     env::var(variable).ok()?.parse().ok().filter(|number| *number > 0)
 }

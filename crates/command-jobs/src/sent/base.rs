@@ -23,13 +23,13 @@ use crate::link::wire::{self, WireReader, WireWriter};
 pub(crate) const PYTHON_CACHE: &str = "__pycache__";
 
 /// One path, as the submitter has read it.
-pub(crate) struct Base {
+pub(crate) struct BaseFile {
     pub(crate) sender: Sender,
     /// The mode and the time in nanoseconds of each entry, in the order of [`walk`].
     attributes: Vec<u8>,
 }
 
-impl Base {
+impl BaseFile {
     pub(crate) async fn read(path: PathBuf) -> Result<Self, Error> {
         let left_out = [format!("{STAGING_PREFIX}*"), PYTHON_CACHE.to_owned()];
         let sender = Sender::of_path(path.clone(), Selection::new(&left_out, true)?).await?;
@@ -40,7 +40,7 @@ impl Base {
 
     /// Tells a host what [`fetch`] needs.
     pub(crate) async fn announce(&self, to: &mut impl WireWriter) -> io::Result<()> {
-        wire::send_with(to, self.sender.digest(), &self.attributes).await
+        wire::send_with_payload(to, self.sender.digest(), &self.attributes).await
     }
 }
 
@@ -50,7 +50,7 @@ pub(crate) async fn fetch(
     receiver: &mut Receiver<impl AsyncRead + AsyncWrite + Unpin>,
     place: PathBuf,
 ) -> Result<(), String> {
-    let announced = wire::receive_with::<String>(control).await;
+    let announced = wire::receive_with_payload::<String>(control).await;
     let (digest, attributes) = announced.map_err(|error| error.to_string())?;
 
     let parent = place.with_file_name("");
@@ -58,7 +58,7 @@ pub(crate) async fn fetch(
     let fetched = receiver.fetch(&digest, place.clone(), Vec::new()).await;
     fetched.map_err(|error| super::with_cause(&error))?;
 
-    blocking(move || walk(&place).zip(attributes.as_chunks().0).for_each(apply)).await;
+    blocking(move || walk(&place).zip(attributes.as_chunks().0).for_each(apply_attributes)).await;
     Ok(())
 }
 
@@ -85,7 +85,7 @@ fn attributes_of(entry: DirEntry) -> [u8; 12] {
     bytes
 }
 
-fn apply((entry, &[a, b, c, d, nanoseconds @ ..]): (DirEntry, &[u8; 12])) {
+fn apply_attributes((entry, &[a, b, c, d, nanoseconds @ ..]): (DirEntry, &[u8; 12])) {
     let mode = mode_of_copy(u32::from_be_bytes([a, b, c, d]), entry.file_type().is_dir());
     let time = UNIX_EPOCH + Duration::from_nanos(u64::from_be_bytes(nanoseconds));
 

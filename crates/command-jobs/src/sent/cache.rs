@@ -23,12 +23,12 @@ use althing_text::format_size;
 use crate::stored::Sent;
 
 /// The folder of another machine is removed after this time without use.
-const UNUSED_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+const UNUSED_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The number of other copies in which a new one looks for its pieces.
-const SIMILAR_MAX: usize = 3;
+const SIMILAR_COPIES_MAX: usize = 3;
 
 /// The folder for one copy. No other process uses or removes it until this is dropped.
-pub(super) struct Place {
+pub(super) struct CacheSlot {
     pub(super) folder: PathBuf,
     /// The folders of the other places, the one that was used last first.
     others: Vec<PathBuf>,
@@ -37,7 +37,7 @@ pub(super) struct Place {
 }
 
 /// A place that exists.
-struct Kept {
+struct ExistingSlot {
     used: SystemTime,
     path: PathBuf,
     bytes: u64,
@@ -45,7 +45,7 @@ struct Kept {
     lock: Option<File>,
 }
 
-impl Place {
+impl CacheSlot {
     /// Takes a free place with this content, or makes room for one within `limit` bytes. Returns
     /// `None` while the places in use leave no room.
     pub(super) fn take(sent: &[Sent], limit: u64) -> Result<Option<Self>, Error> {
@@ -58,7 +58,7 @@ impl Place {
 
         let digits = sent.iter().flat_map(|sent| sent.digest.chars().take(20));
         let key = format!("{}.{bytes}.", String::from_iter(digits.filter(char::is_ascii_hexdigit)));
-        take(&key, bytes, limit).map_err(|error| unusable(&root(), error))
+        take_slot(&key, bytes, limit).map_err(|error| cache_error(&root(), error))
     }
 
     /// Returns where the copy with this `name` belongs.
@@ -72,14 +72,14 @@ impl Place {
     }
 
     /// Returns the latest copies with this `name` in other places. They can vanish at any time.
-    pub(super) fn similar(&self, name: &OsStr) -> Vec<PathBuf> {
+    pub(super) fn similar_copies(&self, name: &OsStr) -> Vec<PathBuf> {
         let paths = self.others.iter().map(|folder| folder.join(name));
-        paths.filter(|path| path.exists()).take(SIMILAR_MAX).collect()
+        paths.filter(|path| path.exists()).take(SIMILAR_COPIES_MAX).collect()
     }
 
     /// Removes all but `paths`, and makes them read-only. Results do not travel back, so a task
     /// must not leave any here.
-    pub(super) fn seal(&self, paths: &[PathBuf]) -> Result<(), Error> {
+    pub(super) fn prune_and_make_read_only(&self, paths: &[PathBuf]) -> Result<(), Error> {
         let tidy = || {
             let found =
                 self.folder.read_dir()?.flatten().filter(|entry| !paths.contains(&entry.path()));
@@ -97,7 +97,7 @@ impl Place {
         };
         tidy()
             .and_then(|()| walk(&self.folder, seal))
-            .map_err(|error| unusable(&self.folder, error))
+            .map_err(|error| cache_error(&self.folder, error))
     }
 }
 
@@ -123,19 +123,23 @@ fn own_root() -> io::Result<(PathBuf, Option<Heartbeat>)> {
     let own = root.join(format!("machine{scope}"));
     create(&own)?;
     let heartbeat = Heartbeat::start(&own)?;
-    heartbeat.abandoned(&root, "machine-", UNUSED_MAX).iter().for_each(|folder| discard(folder));
+    heartbeat
+        .abandoned(&root, "machine-", UNUSED_TIME_MAX)
+        .iter()
+        .for_each(|folder| discard(folder));
     Ok((own, Some(heartbeat)))
 }
 
-fn take(key: &str, bytes: u64, limit: u64) -> io::Result<Option<Place>> {
+fn take_slot(key: &str, bytes: u64, limit: u64) -> io::Result<Option<CacheSlot>> {
     let (root, heartbeat) = own_root()?;
     let choosing = File::open(&root)?;
     choosing.lock()?;
 
-    let mut kept =
-        Vec::from_iter(fs::read_dir(&root)?.filter_map(|entry| Kept::open(entry.ok()?.path())));
+    let mut kept = Vec::from_iter(
+        fs::read_dir(&root)?.filter_map(|entry| ExistingSlot::open(entry.ok()?.path())),
+    );
     kept.sort_by_key(|place| place.used);
-    let has_key = |place: &Kept| {
+    let has_key = |place: &ExistingSlot| {
         place.path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(key))
     };
     let own = kept
@@ -143,7 +147,7 @@ fn take(key: &str, bytes: u64, limit: u64) -> io::Result<Option<Place>> {
         .rposition(|place| place.lock.is_some() && has_key(place))
         .map(|at| kept.remove(at));
 
-    let sum = |places: &mut dyn Iterator<Item = &Kept>| {
+    let sum = |places: &mut dyn Iterator<Item = &ExistingSlot>| {
         places.fold(bytes, |sum, place| sum.saturating_add(place.bytes))
     };
     if sum(&mut kept.iter().filter(|place| place.lock.is_none())) > limit {
@@ -158,7 +162,7 @@ fn take(key: &str, bytes: u64, limit: u64) -> io::Result<Option<Place>> {
     };
     for oldest in kept.iter().filter(|place| place.lock.is_some()) {
         if total > limit || is_disk_full() {
-            unseal(&oldest.path).and_then(|()| fs::remove_dir_all(&oldest.path))?;
+            make_writable(&oldest.path).and_then(|()| fs::remove_dir_all(&oldest.path))?;
             total -= oldest.bytes;
         }
     }
@@ -173,20 +177,20 @@ fn take(key: &str, bytes: u64, limit: u64) -> io::Result<Option<Place>> {
             let mut paths = (0..=kept.len()).map(|number| root.join(format!("{key}{number}")));
             let path = paths.find(|path| !path.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
             fs::create_dir(&path)?;
-            Kept::open(path).ok_or(io::ErrorKind::NotFound)?
+            ExistingSlot::open(path).ok_or(io::ErrorKind::NotFound)?
         }
     };
 
     let lock = own.lock.ok_or(io::ErrorKind::WouldBlock)?;
     let folder = own.path.join("files");
-    fs::create_dir_all(&folder).and_then(|()| unseal(&folder))?;
+    fs::create_dir_all(&folder).and_then(|()| make_writable(&folder))?;
     lock.set_modified(SystemTime::now())?;
 
     let others = kept.iter().rev().map(|other| other.path.join("files")).collect();
-    Ok(Some(Place { folder, others, _lock: lock, _heartbeat: heartbeat }))
+    Ok(Some(CacheSlot { folder, others, _lock: lock, _heartbeat: heartbeat }))
 }
 
-impl Kept {
+impl ExistingSlot {
     fn open(path: PathBuf) -> Option<Self> {
         let bytes = path.file_name()?.to_str()?.split('.').nth(1)?.parse().ok()?;
         let folder = File::open(&path).ok()?;
@@ -195,7 +199,7 @@ impl Kept {
     }
 }
 
-fn unseal(folder: &Path) -> io::Result<()> {
+fn make_writable(folder: &Path) -> io::Result<()> {
     walk(folder, |path, found| {
         if found.is_dir() {
             fs::set_permissions(path, fs::Permissions::from_mode(found.mode() | 0o700))
@@ -223,7 +227,7 @@ pub(super) fn walk(
     Ok(())
 }
 
-fn unusable(path: &Path, error: io::Error) -> Error {
+fn cache_error(path: &Path, error: io::Error) -> Error {
     Error::new(ErrorKind::Unsupported, format!("cannot use {path:?}"))
         .with_source(error)
         .with_hint("set XDG_CACHE_HOME to a folder with room")

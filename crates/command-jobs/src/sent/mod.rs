@@ -27,14 +27,14 @@ use futures_util::future::try_join_all;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use self::address::Address;
-use self::cache::Place;
+use self::cache::CacheSlot;
 pub(super) use self::change_watch::ChangeWatch;
 pub use self::paths::Paths;
 pub use self::senders::Senders;
 use crate::stored::Sent;
 
 /// The pause before a full cache is tried again.
-const ROOM_PAUSE: Duration = Duration::from_millis(500);
+const FULL_CACHE_PAUSE: Duration = Duration::from_millis(500);
 
 /// How a process gets the files of jobs.
 #[derive(Clone, Debug)]
@@ -47,7 +47,7 @@ pub struct FileSettings {
 pub(super) struct LocalCopy {
     pub(super) changes: Arc<ChangeWatch>,
     peers: Vec<Peer>,
-    _place: Place,
+    _place: CacheSlot,
 }
 
 impl LocalCopy {
@@ -68,7 +68,7 @@ impl LocalCopy {
     }
 
     /// Like [`Self::get`], from the [`Senders`] at the other end of a stream. It serves nobody.
-    pub(crate) async fn get_over(
+    pub(crate) async fn get_over_stream(
         receiver: &mut Receiver<impl AsyncRead + AsyncWrite + Unpin>,
         settings: &FileSettings,
         sent: &[Sent],
@@ -79,7 +79,7 @@ impl LocalCopy {
             for sent in sent {
                 let name = local_name(sent)?;
                 let path = place.path_for(name);
-                receiver.fetch(&sent.digest, path.clone(), place.similar(name)).await?;
+                receiver.fetch(&sent.digest, path.clone(), place.similar_copies(name)).await?;
                 paths.push(path);
             }
             Self::seal(place, sent, paths, Vec::new()).await
@@ -93,7 +93,7 @@ impl LocalCopy {
     }
 
     async fn seal(
-        place: Place,
+        place: CacheSlot,
         sent: &[Sent],
         paths: Vec<PathBuf>,
         peers: Vec<Peer>,
@@ -103,7 +103,7 @@ impl LocalCopy {
             _ => place.folder.clone(),
         };
         let seal = move || {
-            place.seal(&paths)?;
+            place.prune_and_make_read_only(&paths)?;
             Ok::<_, Error>((Arc::new(ChangeWatch::new(place.folder.clone(), folder)), place))
         };
         let (changes, place) = blocking(seal).await?;
@@ -115,16 +115,16 @@ async fn wait_for_place(
     settings: &FileSettings,
     sent: &[Sent],
     on_wait: impl FnOnce(),
-) -> Result<Place, Error> {
+) -> Result<CacheSlot, Error> {
     let mut on_wait = Some(on_wait);
     loop {
         let wanted = sent.to_vec();
         let limit = settings.cache_bytes;
-        match blocking(move || Place::take(&wanted, limit)).await? {
+        match blocking(move || CacheSlot::take(&wanted, limit)).await? {
             Some(place) => return Ok(place),
             None => on_wait.take().into_iter().for_each(|tell| tell()),
         }
-        tokio::time::sleep(ROOM_PAUSE).await;
+        tokio::time::sleep(FULL_CACHE_PAUSE).await;
     }
 }
 
@@ -152,7 +152,7 @@ async fn get_one(
     address: &Address,
     job: &str,
     sent: &Sent,
-    place: &Place,
+    place: &CacheSlot,
 ) -> Result<(Peer, PathBuf), Error> {
     let local_name = local_name(sent)?;
     let path = place.path_for(local_name);
@@ -160,7 +160,7 @@ async fn get_one(
         // As a source, a kept copy needs no other peer.
         let serve =
             |at: &Address| at.share(client, &prefix(job)).versioned().without_modes().serve(&path);
-        match complete(address, serve).await {
+        match fetch_whole_copy(address, serve).await {
             Ok((peer, found)) if found.digest == sent.digest => return Ok((peer, path)),
             Ok((peer, found)) => {
                 drop(peer);
@@ -176,11 +176,11 @@ async fn get_one(
             .local_name(local_name)
             .replace(true)
             .allow_empty(true)
-            .similar(place.similar(local_name))
+            .similar(place.similar_copies(local_name))
             .fetch(&place.folder)
     };
 
-    match complete(address, fetch).await {
+    match fetch_whole_copy(address, fetch).await {
         Ok((peer, copy)) => Ok((peer, copy.path)),
         Err(error) if error.kind() == ErrorKind::Unreachable => Err(error
             .with_hint("repeat `althing run`, with a --listen address that this machine reaches")),
@@ -190,7 +190,7 @@ async fn get_one(
 
 /// Starts a peer, and waits until it has its copy. If another path or job has taken the fixed port,
 /// it uses a free one: a peer that nobody reaches still gets its copy.
-async fn complete(
+async fn fetch_whole_copy(
     address: &Address,
     start: impl Fn(&Address) -> Peer,
 ) -> Result<(Peer, Complete), Error> {

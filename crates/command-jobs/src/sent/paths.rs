@@ -11,7 +11,7 @@ use crate::inputs::Inputs;
 use crate::{Invalid, Warn};
 
 /// The number of first values that are compared with the files.
-const CHECKED_MAX: usize = 1000;
+const CHECKED_INPUTS_MAX: usize = 1000;
 
 /// The paths of `--send`. There is at least one.
 #[derive(Clone)]
@@ -33,7 +33,7 @@ impl Paths {
         let program = Path::new(OsStr::from_bytes(word));
         if is_plain && word.contains(&b'/') && self.lacks(program) {
             let message = format!("{program:?} is not among the sent files");
-            return Err(Invalid::new(message).hint(self.hint(program)));
+            return Err(Invalid::new(message).hint(self.hint_for_missing(program)));
         }
         Ok(())
     }
@@ -54,7 +54,7 @@ impl Paths {
 
     /// Warns of the first input that is a file here, and none in the copy.
     pub fn check_inputs(self, inputs: Inputs, warn: Warn) -> Inputs {
-        let mut left = CHECKED_MAX;
+        let mut left = CHECKED_INPUTS_MAX;
         let check = inputs.inspect_ok(move |input| {
             for value in input.iter().flatten() {
                 let Some(less) = left.checked_sub(1) else { return };
@@ -63,7 +63,7 @@ impl Paths {
                 if path.exists() && self.lacks(path) {
                     warn(&format!(
                         "the input {path:?} is not among the sent files; {}",
-                        self.hint(path)
+                        self.hint_for_missing(path)
                     ));
                     left = 0;
                 }
@@ -111,7 +111,7 @@ impl Paths {
             }
     }
 
-    fn hint(&self, lacking: &Path) -> String {
+    fn hint_for_missing(&self, lacking: &Path) -> String {
         let whole = Self { sent: self.sent.clone(), selection: Selection::default() };
         match &self.sent[..] {
             _ if !whole.lacks(lacking) => "--exclude leaves it out".into(),

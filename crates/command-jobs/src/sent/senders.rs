@@ -6,7 +6,7 @@ use althing_share::share::Peer;
 use althing_share::share::stream::{self, Sender};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::base::Base;
+use super::base::BaseFile;
 
 /// All paths of `--send`, and on a link those of `--basefile`.
 #[derive(Clone, Default)]
@@ -18,7 +18,7 @@ impl Senders {
         Self(sources.iter().filter_map(Peer::sender).collect())
     }
 
-    pub(crate) fn with(&self, bases: &[Base]) -> Self {
+    pub(crate) fn with_base_files(&self, bases: &[BaseFile]) -> Self {
         Self(self.0.iter().chain(bases.iter().map(|base| &base.sender)).cloned().collect())
     }
 

@@ -9,8 +9,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 use super::piece::parse_word;
-use super::place::{HOLE, quote_text};
-use super::shells::{self, is_among, program};
+use super::place::{PLACEHOLDER, quote_text};
+use super::shells::{self, is_among, program_name};
 use super::words::variable_name;
 use super::{Syntax, has_space, with_holes};
 
@@ -19,8 +19,9 @@ const INTERPRETERS: &str = "awk gawk mawk sed perl jq yq grep egrep fgrep zgrep 
                             rename sqlite3 unzip xmllint";
 
 /// Programs that would take an operator of the shell, and the words after it, for names of files.
-const FILE_TOOLS: &str = "bzip2 cat chmod chown cp gunzip gzip head ln md5sum mkdir mv rm rmdir \
-                          sha1sum sha256sum shred tail tee touch wc xz zcat zstd";
+const PROGRAMS_THAT_TAKE_FILES: &str = "\
+    bzip2 cat chmod chown cp gunzip gzip head ln md5sum mkdir mv rm rmdir sha1sum sha256sum shred \
+    tail tee touch wc xz zcat zstd";
 
 /// Options whose value is a pattern for names of files.
 const FILE_PATTERN_OPTIONS: &str = "-name -iname -path -ipath -wholename --include --exclude";
@@ -45,7 +46,9 @@ pub fn find_doubt(
     let words: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
 
     let operator = words.iter().position(|word| is_among(word, "| || & && ; < > >> 2> 2>&1 &>"));
-    if let Some(index) = operator.filter(|_| is_among(program(words[0]), FILE_TOOLS)) {
+    if let Some(index) =
+        operator.filter(|_| is_among(program_name(words[0]), PROGRAMS_THAT_TAKE_FILES))
+    {
         return Some(Doubt::Operator(index));
     }
 
@@ -80,7 +83,7 @@ pub fn find_doubt(
 pub fn to_script(command: &[Vec<u8>], syntax: &Syntax) -> Vec<u8> {
     let quote = |word: &Vec<u8>| {
         let text = with_holes(&parse_word(word, syntax));
-        let rest: Vec<u8> = text.iter().copied().filter(|byte| *byte != HOLE).collect();
+        let rest: Vec<u8> = text.iter().copied().filter(|byte| *byte != PLACEHOLDER).collect();
         if !text.is_empty() && (rest.is_empty() || quote_text(&rest) == rest) {
             return word.clone();
         }
@@ -92,14 +95,14 @@ pub fn to_script(command: &[Vec<u8>], syntax: &Syntax) -> Vec<u8> {
 /// Returns whether GNU parallel's shell would split, drop or change a word that is not code.
 fn is_loose(before: &[&[u8]], word: &[u8]) -> bool {
     let takes_text =
-        |earlier: &&[u8]| is_among(program(earlier), INTERPRETERS) || *earlier == b"printf";
+        |earlier: &&[u8]| is_among(program_name(earlier), INTERPRETERS) || *earlier == b"printf";
     let is_text = before.iter().any(takes_text) || is_among(before[before.len() - 1], "-c -e");
 
-    let start = word.split(|byte| *byte == HOLE).next().unwrap_or_default();
+    let start = word.split(|byte| *byte == PLACEHOLDER).next().unwrap_or_default();
     let is_file = Path::new(OsStr::from_bytes(start))
         .ancestors()
         .any(|path| has_space(path.as_os_str().as_bytes()) && path.exists());
-    let is_split = match program(before[0]) {
+    let is_split = match program_name(before[0]) {
         // It joins its arguments again, with one space.
         b"echo" => word.windows(2).any(|pair| pair == b"  ") || word.contains(&b'\t'),
         _ => has_space(word) && !is_file,
@@ -138,7 +141,7 @@ fn reads_exported_variable(word: &[u8]) -> bool {
 
 /// Returns whether the program reads the word with rules of its own.
 fn is_parsed_by_program(before: &[&[u8]], word: &[u8]) -> bool {
-    let is_interpreted = before.iter().any(|earlier| is_among(program(earlier), INTERPRETERS));
+    let is_interpreted = before.iter().any(|earlier| is_among(program_name(earlier), INTERPRETERS));
     let is_path = word.starts_with(b"~/") || starts_with_variable(word) || is_glob_of_input(word);
     let has_space = has_space(word);
     is_interpreted && (has_space || !is_path) || has_space && is_value_of_option(before)
@@ -156,8 +159,8 @@ fn has_code(before: &[&[u8]], word: &[u8]) -> bool {
 
     let name = word.split(|byte| *byte == b'=').next().unwrap_or_default();
     let is_several_words = word.starts_with(b"-") && name.contains(&b' ')
-        || word.split(|byte| *byte == b' ').filter(|part| part.contains(&HOLE)).count() > 1
-            && !is_among(program(before[0]), "echo printf");
+        || word.split(|byte| *byte == b' ').filter(|part| part.contains(&PLACEHOLDER)).count() > 1
+            && !is_among(program_name(before[0]), "echo printf");
     let is_value = is_value_of_option(before) || word.starts_with(b"--") && name.len() < word.len();
     let is_url = word.windows(3).any(|window| window == b"://");
     let is_quoted_value =
@@ -171,7 +174,7 @@ fn has_code(before: &[&[u8]], word: &[u8]) -> bool {
 }
 
 fn is_value_of_option(before: &[&[u8]]) -> bool {
-    before.last().is_some_and(|last| last.starts_with(b"-")) && program(before[0]) != b"echo"
+    before.last().is_some_and(|last| last.starts_with(b"-")) && program_name(before[0]) != b"echo"
 }
 
 fn starts_with_variable(text: &[u8]) -> bool {
@@ -180,7 +183,7 @@ fn starts_with_variable(text: &[u8]) -> bool {
 
 fn is_glob_of_input(word: &[u8]) -> bool {
     let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"\0*/._-".contains(byte);
-    word.contains(&HOLE) && word.contains(&b'*') && word.iter().all(is_name)
+    word.contains(&PLACEHOLDER) && word.contains(&b'*') && word.iter().all(is_name)
 }
 
 /// Finds `{a,b}` and `{1..3}`.

@@ -63,7 +63,11 @@ impl Label {
 
     pub fn fill(&self, values: Values<'_>) -> Vec<u8> {
         let fill = |piece: &Piece| {
-            let rows = values.rows.iter().take(if piece.repeats() { usize::MAX } else { 1 });
+            let rows = values.rows.iter().take(if piece.repeats_for_each_input() {
+                usize::MAX
+            } else {
+                1
+            });
             let columns = rows.flat_map(|row| piece.values(row, &values).unwrap_or_default());
             columns.collect::<Vec<_>>().join(&b' ')
         };

@@ -22,9 +22,9 @@ use std::os::unix::ffi::OsStringExt as _;
 pub use self::ambiguity::{Doubt, find_doubt, to_script};
 pub use self::label::Label;
 use self::piece::{Column, Piece, parse_word};
-use self::place::{Accepts, HOLE, Quoting, Refusal, Role};
+use self::place::{Accepts, PLACEHOLDER, Quoting, Refusal, Role};
 use self::script_word::ScriptWord;
-use self::shells::Usage;
+use self::shells::WordUsage;
 pub use self::syntax::{Strings, Syntax};
 use crate::Invalid;
 
@@ -79,7 +79,7 @@ pub struct Expanded {
 
 #[derive(Clone, Debug)]
 enum Word {
-    Ordinary(Vec<Piece>, Usage),
+    Ordinary(Vec<Piece>, WordUsage),
     Script(ScriptWord),
 }
 
@@ -88,7 +88,7 @@ impl Word {
     fn repeats_spaces(&self) -> bool {
         match self {
             Self::Ordinary(pieces, _) => {
-                pieces.iter().any(Piece::repeats) && has_space(&with_holes(pieces))
+                pieces.iter().any(Piece::repeats_for_each_input) && has_space(&with_holes(pieces))
             }
             Self::Script(word) => word.repeats_spaces(),
         }
@@ -112,7 +112,7 @@ impl Template {
             (false, _) => {}
         }
 
-        let columns = parsed.iter().flatten().map(Piece::columns).max().unwrap_or(1);
+        let columns = parsed.iter().flatten().map(Piece::columns_needed).max().unwrap_or(1);
         let uses_input = parsed.iter().flatten().any(|piece| matches!(piece, Piece::Input(..)));
         let counts_inputs = parsed
             .iter()
@@ -122,13 +122,13 @@ impl Template {
         let texts: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
 
         let splits_columns = syntax.splits_columns;
-        let word = |(index, (pieces, usage)): (usize, (Vec<Piece>, Usage))| {
+        let word = |(index, (pieces, usage)): (usize, (Vec<Piece>, WordUsage))| {
             match usage.script_of.filter(|_| index < given) {
                 Some(shell) if shell == 0 || has_shell_syntax(texts[index]) => {
                     Word::Script(ScriptWord::new(pieces, &texts[..=shell], splits_columns))
                 }
                 // `nice sh -c {}` has a script, and `grep sh -c {}` has none.
-                Some(_) => Word::Ordinary(pieces, Usage { accepts: Accepts::Plain, ..usage }),
+                Some(_) => Word::Ordinary(pieces, WordUsage { accepts: Accepts::Plain, ..usage }),
                 None => Word::Ordinary(pieces, usage),
             }
         };
@@ -159,7 +159,7 @@ impl Template {
     pub fn programs_among(&self, values: Values<'_>) -> Vec<Vec<u8>> {
         let pieces = self.words.iter().enumerate().flat_map(|(index, word)| match word {
             Word::Ordinary(pieces, _) => pieces.iter().filter(|_| index == 0).collect(),
-            Word::Script(word) => word.programs(),
+            Word::Script(word) => word.placeholders_as_programs(),
         });
         let inputs = pieces.filter(|piece| matches!(piece, Piece::Input(..)));
         inputs
@@ -234,14 +234,18 @@ impl Template {
 
         let quote = |piece: &Piece, bytes: Vec<u8>| match piece {
             Piece::Text(_) => place::quote_text(&bytes),
-            _ => Quoting::None.literal(&bytes),
+            _ => Quoting::None.quote_literal(&bytes),
         };
 
         let mut words = Vec::new();
         for word in &self.words {
             match word {
-                Word::Script(word) if self.is_one_script => return word.show(values),
-                Word::Script(word) => words.push(place::quote_text(&word.show(values)?)),
+                Word::Script(word) if self.is_one_script => {
+                    return word.display_with_values(values);
+                }
+                Word::Script(word) => {
+                    words.push(place::quote_text(&word.display_with_values(values)?))
+                }
                 Word::Ordinary(pieces, usage) => {
                     words.extend(self.expand_ordinary(pieces, *usage, values, quote)?);
                 }
@@ -255,11 +259,12 @@ impl Template {
     fn expand_ordinary(
         &self,
         pieces: &[Piece],
-        usage: Usage,
+        usage: WordUsage,
         values: Values<'_>,
         quote: impl Fn(&Piece, Vec<u8>) -> Vec<u8>,
     ) -> Result<Vec<Vec<u8>>, Invalid> {
-        let count = if pieces.iter().any(Piece::repeats) { values.rows.len() } else { 1 };
+        let count =
+            if pieces.iter().any(Piece::repeats_for_each_input) { values.rows.len() } else { 1 };
         if count > 1 && !usage.repeats {
             return Err(Refusal::NotRepeatable.into());
         }
@@ -288,7 +293,7 @@ impl Template {
     }
 
     /// Returns whether each column of an input becomes a word of its own.
-    fn splits(&self, pieces: &[Piece], usage: Usage) -> bool {
+    fn splits(&self, pieces: &[Piece], usage: WordUsage) -> bool {
         usage.repeats && (self.splits_columns || pieces.len() == 1)
     }
 }
@@ -302,11 +307,11 @@ fn has_space(word: &[u8]) -> bool {
     word.iter().any(u8::is_ascii_whitespace)
 }
 
-/// Returns the text of a word, with a [`HOLE`] for each replacement string.
+/// Returns the text of a word, with a [`PLACEHOLDER`] for each replacement string.
 fn with_holes(pieces: &[Piece]) -> Vec<u8> {
     let bytes = |piece: &Piece| match piece {
         Piece::Text(text) => text.clone(),
-        _ => vec![HOLE],
+        _ => vec![PLACEHOLDER],
     };
     pieces.iter().flat_map(bytes).collect()
 }

@@ -11,7 +11,7 @@ use crate::Invalid;
 #[derive(Clone, Debug)]
 pub(super) enum Piece {
     Text(Vec<u8>),
-    Input(Column, Part),
+    Input(Column, PathPart),
     Sequence,
     Slot,
     /// A replacement string that Althing does not have.
@@ -28,7 +28,7 @@ pub(super) enum Column {
 
 /// Which part of a path a replacement string takes. The numbers count extensions.
 #[derive(Clone, Debug)]
-pub(super) enum Part {
+pub(super) enum PathPart {
     Path { without: usize },
     FileName { without: usize },
     Extensions(usize),
@@ -39,10 +39,10 @@ pub(super) enum Part {
 
 impl Piece {
     /// The replacement string `{}`.
-    pub(super) const INPUT: Self = Self::Input(Column::All, Part::Path { without: 0 });
+    pub(super) const INPUT: Self = Self::Input(Column::All, PathPart::Path { without: 0 });
 
     /// Returns whether it has a value for each input of a batch.
-    pub(super) const fn repeats(&self) -> bool {
+    pub(super) const fn repeats_for_each_input(&self) -> bool {
         matches!(self, Self::Input(Column::All | Column::OfInput(_), _))
     }
 
@@ -55,7 +55,7 @@ impl Piece {
     }
 
     /// Returns how many columns an input needs, up to a bound that no command reaches.
-    pub(super) fn columns(&self) -> usize {
+    pub(super) fn columns_needed(&self) -> usize {
         match self {
             Self::Input(Column::OfInput(column), _) => column.unsigned_abs().min(1 << 16) as usize,
             _ => 1,
@@ -109,7 +109,7 @@ impl Piece {
         let digits = code.iter().take_while(|byte| byte.is_ascii_digit() || **byte == b'-').count();
         let column = Column::parse(&String::from_utf8_lossy(&code[..digits]), syntax);
         match column.zip(Substitution::parse_all(&code[digits..])) {
-            Some((column, edits)) => Self::Input(column, Part::Edited(edits)),
+            Some((column, edits)) => Self::Input(column, PathPart::Edited(edits)),
             None => Self::Refused(
                 Invalid::new(format!("Althing runs no Perl: `{{={}=}}`", printable(code))).hint(
                     "write substitutions like {= s/_R1/_R2/ =}, without look-around or brackets as \
@@ -133,14 +133,14 @@ impl Piece {
         let ends = inside.char_indices().map(|(at, _)| at).chain([inside.len()]);
         let found = ends.rev().find_map(|end| {
             let column = Column::parse(&inside[..end], syntax)?;
-            Some(Self::Input(column, Part::parse(&inside[end..], syntax.strings)?))
+            Some(Self::Input(column, PathPart::parse(&inside[end..], syntax.strings)?))
         });
-        found.or_else(|| refusal(inside, syntax).map(Self::Refused))
+        found.or_else(|| refusal_of_braces(inside, syntax).map(Self::Refused))
     }
 }
 
 /// Returns why braces that are no replacement string cannot be taken as text.
-fn refusal(inside: &str, syntax: &Syntax) -> Option<Invalid> {
+fn refusal_of_braces(inside: &str, syntax: &Syntax) -> Option<Invalid> {
     let suffix = inside.trim_start_matches(|character: char| character.is_ascii_digit());
     if syntax.strings == Strings::Plus && suffix == "##" {
         return Some(Invalid::new("Althing lacks `{##}`").hint("count the inputs with `wc -l`"));
@@ -187,7 +187,7 @@ impl Column {
     }
 }
 
-impl Part {
+impl PathPart {
     fn parse(suffix: &str, strings: Strings) -> Option<Self> {
         let dots_max = if strings >= Strings::Edits { 3 } else { 1 };
         let start = suffix.trim_end_matches('.');

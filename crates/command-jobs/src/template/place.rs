@@ -7,11 +7,11 @@ use althing_text::printable;
 use crate::Invalid;
 
 /// Stands for a replacement string in the text of a word. No argument of a process can contain it.
-pub(super) const HOLE: u8 = 0;
+pub(super) const PLACEHOLDER: u8 = 0;
 
 /// One replacement string in a script.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct InsertionPoint {
     pub(super) quoting: Quoting,
     pub(super) accepts: Accepts,
     /// `None` until the command around the place has been read.
@@ -72,7 +72,7 @@ pub(super) enum Refusal {
 impl Quoting {
     /// Returns the text that expands to exactly the value of a variable. The shell stops if the
     /// variable is missing, so that `rm -r data/{}` never becomes `rm -r data/`.
-    pub(super) fn reference(self, name: &str) -> String {
+    pub(super) fn variable_reference(self, name: &str) -> String {
         match self {
             Self::None => format!("\"${{{name}?}}\""),
             Self::Single => format!("'\"${{{name}?}}\"'"),
@@ -82,7 +82,7 @@ impl Quoting {
     }
 
     /// Returns the text that stands for exactly `value`, as GNU parallel writes it.
-    pub(super) fn literal(self, value: &[u8]) -> Vec<u8> {
+    pub(super) fn quote_literal(self, value: &[u8]) -> Vec<u8> {
         let escaped = |special: &[u8]| {
             let escape =
                 |byte: &u8| special.contains(byte).then_some(b'\\').into_iter().chain([*byte]);
@@ -90,7 +90,7 @@ impl Quoting {
         };
         match self {
             Self::None if has_only(value, b"-_.+/") => value.to_vec(),
-            Self::None => [b"'", &Self::Single.literal(value)[..], b"'"].concat(),
+            Self::None => [b"'", &Self::Single.quote_literal(value)[..], b"'"].concat(),
             Self::Single => {
                 value.split(|byte| *byte == b'\'').collect::<Vec<_>>().join(&br#"'"'"'"#[..])
             }
@@ -102,7 +102,7 @@ impl Quoting {
 
 /// Quotes a part of a command only if a shell would change it.
 pub(super) fn quote_text(text: &[u8]) -> Vec<u8> {
-    if has_only(text, b"-_.+/=:,%@^") { text.to_vec() } else { Quoting::None.literal(text) }
+    if has_only(text, b"-_.+/=:,%@^") { text.to_vec() } else { Quoting::None.quote_literal(text) }
 }
 
 fn has_only(text: &[u8], others: &[u8]) -> bool {

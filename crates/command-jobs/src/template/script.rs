@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::place::{Accepts, HOLE, Place, Refusal, Role};
+use super::place::{Accepts, InsertionPoint, PLACEHOLDER, Refusal, Role};
 use super::shells::{self, is_among};
 use super::words::{Reader, Word, variable_name};
 
@@ -14,7 +14,7 @@ use super::words::{Reader, Word, variable_name};
 const KEYWORDS: &str =
     "! { } if then elif else fi while until do done time coproc command builtin exec";
 /// The commands whose arguments lose their meaning if they are repeated.
-const UNREPEATABLE: &str = "case declare export local readonly typeset";
+const UNREPEATABLE_COMMANDS: &str = "case declare export local readonly typeset";
 /// Longer operators come first.
 const REDIRECTIONS: [&str; 12] =
     ["<<<", "<<-", "&>>", "<<", "&>", ">>", ">&", "<&", ">|", "<>", "<", ">"];
@@ -22,10 +22,10 @@ const REDIRECTIONS: [&str; 12] =
 /// A script with replacement strings.
 #[derive(Clone, Debug)]
 pub(super) struct Script {
-    /// Has a [`HOLE`] for each replacement string.
+    /// Has a [`PLACEHOLDER`] for each replacement string.
     pub(super) text: Vec<u8>,
     /// By position in `text`.
-    pub(super) places: BTreeMap<usize, Place>,
+    pub(super) places: BTreeMap<usize, InsertionPoint>,
     /// Whether it expands `$1`, `$@` or `$*`.
     pub(super) reads_arguments: bool,
 }
@@ -34,9 +34,9 @@ impl Script {
     /// `is_minimal` says that the shell may lack the syntax of bash.
     pub(super) fn read(text: Vec<u8>, is_minimal: bool) -> Self {
         let mut reader = Reader::new(&text, is_minimal);
-        reader.commands(End::Text);
+        reader.read_commands(ListEnd::Text);
         if reader.is_unclear {
-            reader.restrict(0..text.len(), Accepts::Nothing(Refusal::Unclear));
+            reader.restrict_values(0..text.len(), Accepts::Nothing(Refusal::Unclear));
         }
         let Reader { places, reads_arguments, .. } = reader;
         Self { text, places, reads_arguments }
@@ -45,17 +45,17 @@ impl Script {
 
 /// What ends a list of commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum ListEnd {
     Text,
     Parenthesis,
 }
 
 /// The state of one list of commands.
 #[derive(Default)]
-struct List {
+struct CommandList {
     command: Command,
     /// The here-documents that start after this line.
-    documents: Vec<Document>,
+    documents: Vec<HereDocument>,
     /// The subshells and `case`s that are open. Each gives `)` another meaning.
     open: Vec<Block>,
 }
@@ -64,13 +64,13 @@ struct List {
 struct Command {
     /// From the program on, without keywords, assignments and redirections.
     words: Vec<Word>,
-    documents: Vec<Document>,
+    documents: Vec<HereDocument>,
     here_strings: Vec<Range<usize>>,
     /// The position of `&>`, where a minimal shell starts another command.
     split_at: Option<usize>,
 }
 
-struct Document {
+struct HereDocument {
     delimiter: Vec<u8>,
     strips_tabs: bool,
     expands: bool,
@@ -84,23 +84,23 @@ enum Block {
 
 impl Reader<'_> {
     /// Reads commands, and what ends them.
-    pub(super) fn commands(&mut self, end: End) {
-        let mut list = List::default();
+    pub(super) fn read_commands(&mut self, end: ListEnd) {
+        let mut list = CommandList::default();
         loop {
             self.skip_blanks();
             let separator = match self.rest() {
                 [] => None,
-                [b'(', b'(', ..] if self.arithmetic_command() => {
+                [b'(', b'(', ..] if self.read_arithmetic_command() => {
                     self.end_command(&mut list);
                     continue;
                 }
                 [b'<' | b'>', next, ..] | [b'&', next @ b'>', ..] if *next != b'(' => {
-                    self.redirection(&mut list.command);
+                    self.read_redirection(&mut list.command);
                     continue;
                 }
                 [separator @ (b'\n' | b';' | b'&' | b'|' | b'(' | b')'), ..] => Some(*separator),
                 _ => {
-                    self.command_word(&mut list.command);
+                    self.read_command_word(&mut list.command);
                     continue;
                 }
             };
@@ -109,12 +109,12 @@ impl Reader<'_> {
             self.skip(1);
             match (separator, list.open.last()) {
                 (Some(b'\n'), _) => {
-                    list.documents.drain(..).for_each(|document| self.document(&document))
+                    list.documents.drain(..).for_each(|document| self.read_here_document(&document))
                 }
                 (Some(b'('), _) => list.open.push(Block::Subshell),
                 (Some(b')'), Some(Block::Subshell)) => drop(list.open.pop()),
                 (None, _) | (Some(b')'), None) => {
-                    self.is_unclear |= separator.is_some() != (end == End::Parenthesis);
+                    self.is_unclear |= separator.is_some() != (end == ListEnd::Parenthesis);
                     self.is_unclear |= !list.documents.is_empty();
                     return;
                 }
@@ -124,22 +124,22 @@ impl Reader<'_> {
     }
 
     /// Reads `(( ))`. Reads nothing and returns `false` if those are two subshells.
-    fn arithmetic_command(&mut self) -> bool {
+    fn read_arithmetic_command(&mut self) -> bool {
         let before = (self.at, self.is_unclear);
         self.skip(2);
-        self.arithmetic(b'(', b')');
+        self.read_arithmetic(b'(', b')');
 
         let is_closed = self.eat(b")");
         if is_closed {
-            self.claim(&(before.0..self.at), &Role::Single);
+            self.assign_role(&(before.0..self.at), &Role::Single);
         } else {
             (self.at, self.is_unclear) = before;
         }
         is_closed
     }
 
-    fn command_word(&mut self, command: &mut Command) {
-        let word = self.word();
+    fn read_command_word(&mut self, command: &mut Command) {
+        let word = self.read_word();
         let source = &self.text[word.range.clone()];
         let is_descriptor =
             source.iter().all(u8::is_ascii_digit) && matches!(self.rest(), [b'<' | b'>', ..]);
@@ -153,30 +153,30 @@ impl Reader<'_> {
             self.is_unclear = true;
             self.skip(1);
         } else if is_descriptor || names_function {
-            self.claim(&word.range, &Role::Single);
+            self.assign_role(&word.range, &Role::Single);
         } else if !command.words.is_empty() {
             command.words.push(word);
         } else if source == b"[[" {
-            self.condition();
+            self.read_condition();
         } else if is_assignment(source) {
             self.restrict_subscript(&word);
-            self.claim(&word.range, &Role::Single);
+            self.assign_role(&word.range, &Role::Single);
         } else if is_assignment(&as_letters(source)) {
-            self.restrict(word.range.clone(), Accepts::Nothing(Refusal::InName));
-            self.claim(&word.range, &Role::Single);
+            self.restrict_values(word.range.clone(), Accepts::Nothing(Refusal::InName));
+            self.assign_role(&word.range, &Role::Single);
         } else if !is_among(source, KEYWORDS) {
             command.words.push(word);
         }
     }
 
     /// Reads up to `]]`. Operators do not end a command there.
-    fn condition(&mut self) {
+    fn read_condition(&mut self) {
         let start = self.at;
         let mut words = Vec::new();
         let mut first_operator = None;
 
         while !self.rest().is_empty() {
-            let word = self.word();
+            let word = self.read_word();
             match &self.text[word.range.clone()] {
                 b"]]" => break,
                 [] if matches!(self.rest(), [b' ' | b'\t', ..]) => self.skip(1),
@@ -202,35 +202,35 @@ impl Reader<'_> {
         if let Some(operator) = first_operator.filter(|_| self.is_minimal) {
             self.restrict_unclaimed(operator..self.at, Accepts::Nothing(Refusal::BashSyntax));
         }
-        self.claim(&(start..self.at), &Role::Single);
+        self.assign_role(&(start..self.at), &Role::Single);
     }
 
-    fn redirection(&mut self, command: &mut Command) {
+    fn read_redirection(&mut self, command: &mut Command) {
         let start = self.at;
         let operator = REDIRECTIONS.into_iter().find(|operator| self.eat(operator.as_bytes()));
         self.skip_blanks();
-        let Word { range, text } = self.word();
+        let Word { range, text } = self.read_word();
 
         match operator.unwrap_or_default() {
             operator @ ("<<" | "<<-") => {
-                self.restrict(range.clone(), Accepts::Nothing(Refusal::LiteralDocument));
+                self.restrict_values(range.clone(), Accepts::Nothing(Refusal::LiteralDocument));
                 let strips_tabs = operator == "<<-";
                 let expands = self.text[range.clone()] == text;
-                let document = Document { delimiter: text, strips_tabs, expands };
+                let document = HereDocument { delimiter: text, strips_tabs, expands };
                 command.documents.push(document);
             }
             "<<<" => command.here_strings.push(range.clone()),
             // Bash expands this word twice.
-            ">&" => self.restrict(range.clone(), Accepts::Plain),
+            ">&" => self.restrict_values(range.clone(), Accepts::Plain),
             "&>" | "&>>" => drop(command.split_at.get_or_insert(start)),
             _ => {}
         }
 
-        self.claim(&range, &Role::Single);
+        self.assign_role(&range, &Role::Single);
     }
 
     /// Gives the places of a complete command their roles.
-    fn end_command(&mut self, list: &mut List) {
+    fn end_command(&mut self, list: &mut CommandList) {
         let Command { words, documents, here_strings, split_at } =
             std::mem::take(&mut list.command);
 
@@ -258,17 +258,17 @@ impl Reader<'_> {
             }
 
             if self.is_minimal && split_at.is_some_and(|split| split < word.range.start) {
-                self.restrict(word.range.clone(), Accepts::Nothing(Refusal::BashSyntax));
+                self.restrict_values(word.range.clone(), Accepts::Nothing(Refusal::BashSyntax));
             }
 
             let role = match index {
                 0 => Role::Program,
-                _ if usage.repeats && !is_among(texts[0], UNREPEATABLE) => {
+                _ if usage.repeats && !is_among(texts[0], UNREPEATABLE_COMMANDS) => {
                     Role::Argument(word.range.clone())
                 }
                 _ => Role::Single,
             };
-            self.claim(&word.range, &role);
+            self.assign_role(&word.range, &role);
         }
 
         let is_code = shells::runs_its_input(&texts);
@@ -279,7 +279,7 @@ impl Reader<'_> {
     }
 
     /// Reads the lines of a here-document, and its delimiter.
-    fn document(&mut self, document: &Document) {
+    fn read_here_document(&mut self, document: &HereDocument) {
         let start = self.at;
         let mut end = self.text.len();
         let mut is_continued = false;
@@ -298,22 +298,22 @@ impl Reader<'_> {
             is_continued = document.expands && backslashes % 2 == 1;
         }
 
-        self.within(start..end, |reader| {
+        self.read_within(start..end, |reader| {
             if document.expands {
-                reader.expanding(None, &mut Vec::new())
+                reader.read_expanding_text(None, &mut Vec::new())
             } else {
                 reader.refuse(start..end, Refusal::LiteralDocument)
             }
         });
         // Its reader is often a shell or an interpreter, at once or through a pipe or a file.
         self.restrict_unclaimed(start..end, Accepts::Plain);
-        self.claim(&(start..end), &Role::Single);
+        self.assign_role(&(start..end), &Role::Single);
     }
 }
 
-/// Replaces each [`HOLE`] with a letter, to see what the word could become.
+/// Replaces each [`PLACEHOLDER`] with a letter, to see what the word could become.
 fn as_letters(word: &[u8]) -> Vec<u8> {
-    word.iter().map(|byte| if *byte == HOLE { b'a' } else { *byte }).collect()
+    word.iter().map(|byte| if *byte == PLACEHOLDER { b'a' } else { *byte }).collect()
 }
 
 fn is_assignment(word: &[u8]) -> bool {

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStringExt as _;
 
 use super::piece::Piece;
-use super::place::{Accepts, HOLE, Quoting, Refusal, Role};
+use super::place::{Accepts, PLACEHOLDER, Quoting, Refusal, Role};
 use super::script::Script;
 use super::{Values, has_space, shells, with_holes};
 use crate::Invalid;
@@ -37,7 +37,7 @@ impl ScriptWord {
         }
 
         // These two keep the environment, and would edit the values inside the script.
-        let edits = |word: &&[u8]| shells::is_among(shells::program(word), "find xargs");
+        let edits = |word: &&[u8]| shells::is_among(shells::program_name(word), "find xargs");
         let sets_variables = !wrappers.is_empty() && !wrappers.iter().any(edits);
         Self { script, pieces: holes, sets_variables, splits_columns }
     }
@@ -58,7 +58,7 @@ impl ScriptWord {
     }
 
     /// Returns the replacement strings in the place of a program, without quotes.
-    pub(super) fn programs(&self) -> Vec<&Piece> {
+    pub(super) fn placeholders_as_programs(&self) -> Vec<&Piece> {
         let places = self.script.places.iter();
         let programs = places.filter(|(_, place)| {
             place.role == Some(Role::Program) && place.quoting == Quoting::None
@@ -70,7 +70,7 @@ impl ScriptWord {
     pub(super) fn repeats_spaces(&self) -> bool {
         self.pieces.iter().any(|(at, piece)| match &self.script.places[at].role {
             Some(Role::Argument(word)) => {
-                piece.repeats() && has_space(&self.script.text[word.clone()])
+                piece.repeats_for_each_input() && has_space(&self.script.text[word.clone()])
             }
             _ => false,
         })
@@ -96,7 +96,7 @@ impl ScriptWord {
     }
 
     /// Returns the script with the values in it, quoted.
-    pub(super) fn show(&self, values: Values<'_>) -> Result<Vec<u8>, Invalid> {
+    pub(super) fn display_with_values(&self, values: Values<'_>) -> Result<Vec<u8>, Invalid> {
         if self.has_other_quoting() {
             let writer = self.write(values, Some(0))?;
             if writer.variables.iter().any(|(_, value)| Accepts::Plain.check(value).is_err()) {
@@ -112,7 +112,7 @@ impl ScriptWord {
         let mut depth = 0_usize;
         let is_in_braces = |pair: &[u8]| {
             depth = (depth + usize::from(pair == b"${")).saturating_sub((pair[1] == b'}').into());
-            depth > 0 && pair[1] == HOLE
+            depth > 0 && pair[1] == PLACEHOLDER
         };
         text.contains(&b'`') || text.windows(2).any(is_in_braces)
     }
@@ -136,7 +136,7 @@ impl Writer<'_> {
     /// Returns a script that sets its variables itself.
     fn with_assignments(self) -> Vec<u8> {
         let assign = |(name, value): &(String, Vec<u8>)| {
-            [name.as_bytes(), b"=", &Quoting::None.literal(value), b"; "].concat()
+            [name.as_bytes(), b"=", &Quoting::None.quote_literal(value), b"; "].concat()
         };
         self.variables.iter().flat_map(assign).chain(self.text).collect()
     }
@@ -146,7 +146,9 @@ impl Writer<'_> {
         let ScriptWord { script, pieces, .. } = self.word;
         // An outer word starts earlier than those inside it, and repeats as a whole.
         let mut repeated = BTreeMap::new();
-        for (at, _) in pieces.range(range.clone()).filter(|(_, piece)| piece.repeats()) {
+        for (at, _) in
+            pieces.range(range.clone()).filter(|(_, piece)| piece.repeats_for_each_input())
+        {
             if let (Some(Role::Argument(word)), 2..) = (&script.places[at].role, values.rows.len())
             {
                 repeated.insert(word.start, word.end);
@@ -185,7 +187,7 @@ impl Writer<'_> {
 
         let mut columns = piece.values(row, &values)?;
         columns.iter().try_for_each(|column| place.accepts.check(column))?;
-        if piece.repeats() && values.rows.len() > 1 {
+        if piece.repeats_for_each_input() && values.rows.len() > 1 {
             return Err(Refusal::NotRepeatable.into());
         }
 
@@ -196,7 +198,7 @@ impl Writer<'_> {
         for (index, value) in columns.into_iter().enumerate() {
             self.text.extend((index > 0).then_some(b' '));
             let is_syntax = place.quoting == Quoting::None
-                && Quoting::None.literal(&value) == value
+                && Quoting::None.quote_literal(&value) == value
                 && reads_only_text(&script.text[..at], &script.text[at + 1..]);
             let Some(earlier) = self.earlier.filter(|_| !is_syntax) else {
                 self.write_literal(&value, place.quoting, is_before_redirection);
@@ -204,7 +206,7 @@ impl Writer<'_> {
             };
 
             let name = format!("ALTHING_VALUE_{}", earlier + self.variables.len() + 1);
-            self.text.extend(place.quoting.reference(&name).bytes());
+            self.text.extend(place.quoting.variable_reference(&name).bytes());
             self.variables.push((name, value));
         }
         Ok(())
@@ -219,7 +221,7 @@ impl Writer<'_> {
         if expands && before == Some(&b'$') || is_number && is_before_redirection {
             self.text.extend(b"\"\"");
         }
-        self.text.extend(quoting.literal(value));
+        self.text.extend(quoting.quote_literal(value));
     }
 }
 

@@ -1,23 +1,24 @@
 //! Finds the arguments of a command that a shell parses.
 
-use super::place::{Accepts, HOLE};
+use super::place::{Accepts, PLACEHOLDER};
 
 /// The shells whose `-c` takes a POSIX script.
 const SHELLS: &str = "sh ash dash bash rbash ksh mksh oksh yash zsh";
 
 /// Programs that run the rest of their arguments as a command.
-const WRAPPERS: &str = "chroot chrt conda doas docker env find flock ionice kubectl nice nohup \
-                        podman setsid srun sshpass stdbuf sudo taskset time timeout xargs";
+const WRAPPER_PROGRAMS: &str = "\
+    chroot chrt conda doas docker env find flock ionice kubectl nice nohup podman setsid srun \
+    sshpass stdbuf sudo taskset time timeout xargs";
 
 /// Programs that pass the value of `-c` or `--command` to some shell.
-const CALLERS: &str = "$SHELL $BASH csh fish flock runuser script su tcsh";
+const SHELL_CALLING_PROGRAMS: &str = "$SHELL $BASH csh fish flock runuser script su tcsh";
 
 /// The options of `ssh` that take a value.
 const SSH_VALUE_OPTIONS: &[u8] = b"BbcDEeFIiJLlmOoPpQRSWw";
 
 /// What a command does with one of its words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Usage {
+pub(super) struct WordUsage {
     /// The values that can be pasted into the word.
     pub(super) accepts: Accepts,
     /// Whether more words of this kind can follow it.
@@ -26,34 +27,36 @@ pub(super) struct Usage {
     pub(super) script_of: Option<usize>,
 }
 
-impl Usage {
+impl WordUsage {
     /// Returns whether a shell parses the word.
     pub(super) fn is_code(self) -> bool {
-        self != DATA
+        self != USAGE_AS_DATA
     }
 }
 
-const DATA: Usage = Usage { accepts: Accepts::Anything, repeats: true, script_of: None };
+const USAGE_AS_DATA: WordUsage =
+    WordUsage { accepts: Accepts::Anything, repeats: true, script_of: None };
 
-/// Returns the usage of each word of a command. The words have [`HOLE`]s and no quotes.
-pub(super) fn usages(words: &[&[u8]]) -> Vec<Usage> {
-    let mut usages = vec![DATA; words.len()];
-    let is_wrapped = words.first().is_some_and(|first| is_among(program(first), WRAPPERS));
+/// Returns the usage of each word of a command. The words have [`PLACEHOLDER`]s and no quotes.
+pub(super) fn usages(words: &[&[u8]]) -> Vec<WordUsage> {
+    let mut usages = vec![USAGE_AS_DATA; words.len()];
+    let is_wrapped =
+        words.first().is_some_and(|first| is_among(program_name(first), WRAPPER_PROGRAMS));
     for (at, word) in words.iter().enumerate() {
-        if usages[at] != DATA {
+        if usages[at] != USAGE_AS_DATA {
             continue;
         }
 
-        let name = program(word);
+        let name = program_name(word);
         let rest = &words[at + 1..];
         let after = &mut usages[at + 1..];
         // Any program can start a shell. The other names are too common to count everywhere.
         if let Some(index) = script_index(&words[..=at], rest) {
-            after[index] = Usage { script_of: Some(at), ..code(rest[index]) };
+            after[index] = WordUsage { script_of: Some(at), ..usage_as_code(rest[index]) };
         } else if at > 0 && !is_wrapped {
             continue;
         } else if let Some(index) = code_option_index(name, rest) {
-            after[index] = code(rest[index]);
+            after[index] = usage_as_code(rest[index]);
         } else if let Some(start) = joined_code_index(name, rest) {
             mark_joined(&rest[start..], &mut after[start..]);
         } else if at == 0 && is_among(name, "eval alias trap") {
@@ -68,11 +71,12 @@ pub(super) fn usages(words: &[&[u8]]) -> Vec<Usage> {
 
 /// Returns whether a command runs its standard input in a shell.
 pub(super) fn runs_its_input(words: &[&[u8]]) -> bool {
-    let is_wrapped = words.first().is_some_and(|first| is_among(program(first), WRAPPERS));
-    let is_remote = words.first().is_some_and(|first| program(first) == b"ssh");
+    let is_wrapped =
+        words.first().is_some_and(|first| is_among(program_name(first), WRAPPER_PROGRAMS));
+    let is_remote = words.first().is_some_and(|first| program_name(first) == b"ssh");
     let searched = if is_wrapped || is_remote { words.len() } else { words.len().min(1) };
     (0..searched).any(|at| {
-        let name = program(words[at]);
+        let name = program_name(words[at]);
         let rest = &words[at + 1..];
         let (operand, flags) = shell_options(rest);
         is_among(name, SHELLS) && (operand == rest.len() || flags.contains(&b's'))
@@ -83,7 +87,7 @@ pub(super) fn runs_its_input(words: &[&[u8]]) -> bool {
 
 /// Returns whether the shell that `word` names may lack `[[` and `&>`.
 pub(super) fn is_minimal(word: &[u8]) -> bool {
-    is_among(program(word), "sh ash dash")
+    is_among(program_name(word), "sh ash dash")
 }
 
 /// Returns whether `word` is one of the `names`, which spaces separate.
@@ -92,14 +96,14 @@ pub(super) fn is_among(word: &[u8], names: &str) -> bool {
 }
 
 /// Returns the name of a program without its folder.
-pub(super) fn program(word: &[u8]) -> &[u8] {
+pub(super) fn program_name(word: &[u8]) -> &[u8] {
     let word = word.strip_prefix(b"--entrypoint=").unwrap_or(word);
     word.rsplit(|byte| *byte == b'/').next().unwrap_or_default()
 }
 
 /// Returns the index of the script in `rest`, if the last word of `start` is a shell that has one.
 fn script_index(start: &[&[u8]], rest: &[&[u8]]) -> Option<usize> {
-    start.last().filter(|last| is_among(program(last), SHELLS))?;
+    start.last().filter(|last| is_among(program_name(last), SHELLS))?;
     let script = |options: usize| {
         let (operand, flags) = shell_options(&rest[options..]);
         Some(options + operand).filter(|index| *index < rest.len() && flags.contains(&b'c'))
@@ -149,7 +153,9 @@ fn code_option_index(name: &[u8], arguments: &[&[u8]]) -> Option<usize> {
     // An expansion can name a shell. Its script has spaces, unlike most names of files.
     let has_space = arguments.get(index)?.iter().any(u8::is_ascii_whitespace);
     let is_wrap = arguments[..=index].iter().any(|argument| argument.starts_with(b"--wrap"));
-    (is_among(name, CALLERS) || name == b"sbatch" && is_wrap || name.contains(&b'$') && has_space)
+    (is_among(name, SHELL_CALLING_PROGRAMS)
+        || name == b"sbatch" && is_wrap
+        || name.contains(&b'$') && has_space)
         .then_some(index)
 }
 
@@ -190,24 +196,24 @@ fn ssh_command_index(arguments: &[&[u8]]) -> usize {
 }
 
 /// An input that is all of the code is meant to run.
-fn code(word: &[u8]) -> Usage {
-    let accepts = if word == [HOLE] { Accepts::Anything } else { Accepts::Plain };
-    Usage { accepts, repeats: false, script_of: None }
+fn usage_as_code(word: &[u8]) -> WordUsage {
+    let accepts = if word == [PLACEHOLDER] { Accepts::Anything } else { Accepts::Plain };
+    WordUsage { accepts, repeats: false, script_of: None }
 }
 
 /// Marks words that a shell parses after they are joined with spaces.
-fn mark_joined(words: &[&[u8]], usages: &mut [Usage]) {
+fn mark_joined(words: &[&[u8]], usages: &mut [WordUsage]) {
     for (word, usage) in words.iter().zip(usages) {
         let repeats = !word.iter().any(u8::is_ascii_whitespace);
         *usage = match words {
-            [only] => code(only),
-            _ => Usage { accepts: Accepts::Plain, repeats, ..DATA },
+            [only] => usage_as_code(only),
+            _ => WordUsage { accepts: Accepts::Plain, repeats, ..USAGE_AS_DATA },
         };
     }
 }
 
 /// Marks the arguments of a builtin that names variables. Bash evaluates a subscript in a name.
-fn mark_variables(builtin: &[u8], words: &[&[u8]], usages: &mut [Usage]) {
+fn mark_variables(builtin: &[u8], words: &[&[u8]], usages: &mut [WordUsage]) {
     let has_option = |letters: &[u8]| {
         words.iter().any(|word| {
             word.starts_with(b"-") && word.iter().any(|letter| letters.contains(letter))
@@ -226,7 +232,8 @@ fn mark_variables(builtin: &[u8], words: &[&[u8]], usages: &mut [Usage]) {
             _ => declares || builtin == b"unset",
         };
 
-        let has_hole = word.iter().take_while(|byte| **byte != b'=').any(|byte| *byte == HOLE);
+        let has_hole =
+            word.iter().take_while(|byte| **byte != b'=').any(|byte| *byte == PLACEHOLDER);
         if builtin == b"let" || declares && has_option(b"i") {
             usage.accepts = Accepts::Number;
         } else if is_name && has_hole || declares && has_option(b"aAn") {

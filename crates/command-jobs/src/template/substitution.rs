@@ -41,7 +41,7 @@ impl Substitution {
                 return None;
             }
 
-            all.push(Self { pattern, replacement: translate(replacement)?, is_global });
+            all.push(Self { pattern, replacement: translate_replacement(replacement)?, is_global });
             rest = after.trim_ascii();
         }
         (!all.is_empty()).then_some(all)
@@ -87,7 +87,7 @@ fn has_variable(pattern: &str) -> bool {
 }
 
 /// Accepts text, escaped punctuation, `$1`, `${1}`, `\1` and `$&`.
-fn translate(replacement: &str) -> Option<String> {
+fn translate_replacement(replacement: &str) -> Option<String> {
     let mut characters = replacement.chars().peekable();
     let mut translated = String::new();
     while let Some(character) = characters.next() {

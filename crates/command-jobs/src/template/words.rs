@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::place::{Accepts, HOLE, Place, Quoting, Refusal, Role};
-use super::script::End;
+use super::place::{Accepts, InsertionPoint, PLACEHOLDER, Quoting, Refusal, Role};
+use super::script::ListEnd;
 
 /// Maximum depth of nested expansions. It bounds the stack, and the second tries at `((`.
 const DEPTH_MAX: usize = 16;
@@ -14,7 +14,7 @@ pub(super) struct Reader<'a> {
     /// The script up to the end of the part that is being read.
     pub(super) text: &'a [u8],
     pub(super) at: usize,
-    pub(super) places: BTreeMap<usize, Place>,
+    pub(super) places: BTreeMap<usize, InsertionPoint>,
     /// Whether the shell may lack the syntax of bash.
     pub(super) is_minimal: bool,
     /// Whether something is not closed, or is read differently by different shells.
@@ -37,8 +37,8 @@ pub(super) struct Word {
 impl<'a> Reader<'a> {
     pub(super) fn new(text: &'a [u8], is_minimal: bool) -> Self {
         let accepts = Accepts::Nothing(Refusal::Unclear);
-        let unread = Place { quoting: Quoting::None, accepts, role: None };
-        let holes = (0..text.len()).filter(|at| text[*at] == HOLE);
+        let unread = InsertionPoint { quoting: Quoting::None, accepts, role: None };
+        let holes = (0..text.len()).filter(|at| text[*at] == PLACEHOLDER);
         let places = holes.map(|at| (at, unread.clone())).collect();
         Self {
             text,
@@ -54,24 +54,26 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads up to a blank or an operator. The word is empty if one of them comes first.
-    pub(super) fn word(&mut self) -> Word {
+    pub(super) fn read_word(&mut self) -> Word {
         let start = self.at;
         let mut text = Vec::new();
         loop {
             match self.rest() {
                 // A process substitution, or a pattern of bash's `extglob`.
                 [b'<' | b'>' | b'!' | b'@' | b'*' | b'+' | b'?', b'(', ..] => {
-                    self.nested(2, &mut text, |reader| reader.commands(End::Parenthesis));
+                    self.read_nested(2, &mut text, |reader| {
+                        reader.read_commands(ListEnd::Parenthesis)
+                    });
                 }
                 [b'=', b'(', ..] => {
-                    self.nested(2, &mut Vec::new(), Self::array);
+                    self.read_nested(2, &mut Vec::new(), Self::read_array);
                     text.extend(b"=()");
                 }
                 []
                 | [b' ' | b'\t' | b'\n' | b';' | b'&' | b'|' | b'(' | b')' | b'<' | b'>', ..] => {
                     return Word { range: start..self.at, text };
                 }
-                _ => self.unquoted(&mut text),
+                _ => self.read_unquoted(&mut text),
             }
         }
     }
@@ -82,24 +84,24 @@ impl<'a> Reader<'a> {
         if self.rest().starts_with(b"#") {
             let start = self.at;
             while !matches!(self.rest(), [] | [b'\n', ..]) {
-                self.literal(Quoting::None, &mut Vec::new());
+                self.read_literal(Quoting::None, &mut Vec::new());
             }
-            self.claim(&(start..self.at), &Role::Comment);
+            self.assign_role(&(start..self.at), &Role::Comment);
         }
     }
 
     /// Reads text in which only expansions count, up to and with `end`.
-    pub(super) fn expanding(&mut self, end: Option<u8>, text: &mut Vec<u8>) {
+    pub(super) fn read_expanding_text(&mut self, end: Option<u8>, text: &mut Vec<u8>) {
         while self.rest().first().is_some_and(|next| Some(*next) != end) {
-            self.step(Quoting::Double, text);
+            self.read_byte_or_expansion(Quoting::Double, text);
         }
         self.is_unclear |= end.is_some_and(|end| !self.eat(&[end]));
     }
 
     /// Reads up to and with the bracket that closes one that is open.
-    pub(super) fn arithmetic(&mut self, open: u8, close: u8) {
+    pub(super) fn read_arithmetic(&mut self, open: u8, close: u8) {
         let start = self.at;
-        self.bracketed(open, close);
+        self.read_bracketed(open, close);
 
         let unclaimed =
             self.places.range_mut(start..self.at).filter(|(_, place)| place.role.is_none());
@@ -116,12 +118,12 @@ impl<'a> Reader<'a> {
         let first = source.iter().find(|byte| matches!(byte, b'[' | b'='));
         let end = source.windows(2).position(|pair| matches!(pair, b"]=" | b"]+"));
         if let (Some(b'['), Some(end), false) = (first, end, self.is_map(source)) {
-            self.restrict(word.range.start..word.range.start + end, Accepts::Plain);
+            self.restrict_values(word.range.start..word.range.start + end, Accepts::Plain);
         }
     }
 
     /// Lets `read` see only `range`, and then continues at the current position.
-    pub(super) fn within(&mut self, range: Range<usize>, read: impl FnOnce(&mut Self)) {
+    pub(super) fn read_within(&mut self, range: Range<usize>, read: impl FnOnce(&mut Self)) {
         let before = (self.text, self.at);
         (self.text, self.at) = (&self.text[..range.end], range.start);
         read(self);
@@ -129,13 +131,13 @@ impl<'a> Reader<'a> {
     }
 
     /// Restricts the places in `range` to the values that `accepts` allows.
-    pub(super) fn restrict(&mut self, range: Range<usize>, accepts: Accepts) {
+    pub(super) fn restrict_values(&mut self, range: Range<usize>, accepts: Accepts) {
         self.places
             .range_mut(range)
             .for_each(|(_, place)| place.accepts = place.accepts.max(accepts));
     }
 
-    /// Like [`Self::restrict`], but not for the places that a command in `range` quotes.
+    /// Like [`Self::restrict_values`], but not for the places that a command in `range` quotes.
     pub(super) fn restrict_parsed(&mut self, range: Range<usize>, accepts: Accepts) {
         let is_escaped = |at| {
             self.escaped.iter().any(|quoted| quoted.start > range.start && quoted.contains(at))
@@ -144,7 +146,7 @@ impl<'a> Reader<'a> {
         parsed.for_each(|(_, place)| place.accepts = place.accepts.max(accepts));
     }
 
-    /// Like [`Self::restrict`], but not for the places of the commands that are nested in `range`.
+    /// Like [`Self::restrict_values`], but not for the places of nested commands.
     pub(super) fn restrict_unclaimed(&mut self, range: Range<usize>, accepts: Accepts) {
         let unclaimed = self.places.range_mut(range).filter(|(_, place)| place.role.is_none());
         unclaimed.for_each(|(_, place)| place.accepts = place.accepts.max(accepts));
@@ -157,7 +159,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Gives a role to the places in `range` that no nested command has claimed.
-    pub(super) fn claim(&mut self, range: &Range<usize>, role: &Role) {
+    pub(super) fn assign_role(&mut self, range: &Range<usize>, role: &Role) {
         for (_, place) in self.places.range_mut(range.clone()) {
             place.role.get_or_insert_with(|| role.clone());
         }
@@ -178,19 +180,19 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads one byte, one quoted string or one expansion.
-    fn unquoted(&mut self, text: &mut Vec<u8>) {
+    fn read_unquoted(&mut self, text: &mut Vec<u8>) {
         if self.eat(b"'") {
-            self.single_quoted(Quoting::Single, text);
+            self.read_single_quoted(Quoting::Single, text);
         } else if self.eat(b"$'") {
-            self.single_quoted(Quoting::DollarSingle, text);
+            self.read_single_quoted(Quoting::DollarSingle, text);
         } else if self.eat(b"\"") {
-            self.expanding(Some(b'"'), text);
+            self.read_expanding_text(Some(b'"'), text);
         } else {
-            self.step(Quoting::None, text);
+            self.read_byte_or_expansion(Quoting::None, text);
         }
     }
 
-    fn single_quoted(&mut self, quoting: Quoting, text: &mut Vec<u8>) {
+    fn read_single_quoted(&mut self, quoting: Quoting, text: &mut Vec<u8>) {
         let start = self.at;
         loop {
             match self.rest() {
@@ -198,9 +200,9 @@ impl<'a> Reader<'a> {
                 [b'\\', next, ..] if quoting == Quoting::DollarSingle => {
                     // Without `$'`, an escaped quote ends the string.
                     self.is_unclear |= self.is_minimal && *next == b'\'';
-                    self.escape(text);
+                    self.read_escape(text);
                 }
-                _ => self.literal(quoting, text),
+                _ => self.read_literal(quoting, text),
             }
         }
 
@@ -211,52 +213,57 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads one byte, one escape or one expansion.
-    fn step(&mut self, quoting: Quoting, text: &mut Vec<u8>) {
+    fn read_byte_or_expansion(&mut self, quoting: Quoting, text: &mut Vec<u8>) {
         match self.rest() {
-            [b'\\', ..] => self.escape(text),
-            [b'$', HOLE, ..] => {
+            [b'\\', ..] => self.read_escape(text),
+            [b'$', PLACEHOLDER, ..] => {
                 self.refuse(self.at..self.at + 2, Refusal::AfterDollar);
                 self.skip(2);
             }
-            [b'$', b'(', b'(', ..] => self.nested(3, text, |reader| {
-                reader.arithmetic(b'(', b')');
+            [b'$', b'(', b'(', ..] => self.read_nested(3, text, |reader| {
+                reader.read_arithmetic(b'(', b')');
                 reader.is_unclear |= !reader.eat(b")");
             }),
-            [b'$', b'(', ..] => self.nested(2, text, |reader| reader.commands(End::Parenthesis)),
-            [b'$', b'[', ..] => self.nested(2, text, |reader| reader.arithmetic(b'[', b']')),
-            [b'$', b'{', ..] => self.nested(2, text, |reader| reader.parameter(quoting)),
+            [b'$', b'(', ..] => {
+                self.read_nested(2, text, |reader| reader.read_commands(ListEnd::Parenthesis))
+            }
+            [b'$', b'[', ..] => {
+                self.read_nested(2, text, |reader| reader.read_arithmetic(b'[', b']'))
+            }
+            [b'$', b'{', ..] => self.read_nested(2, text, |reader| reader.read_parameter(quoting)),
             [b'$', special @ (b'$' | b'1' | b'@' | b'*'), ..] => {
                 self.reads_arguments |= *special != b'$';
-                self.nested(2, text, |_| {});
+                self.read_nested(2, text, |_| {});
             }
             [b'$', rest @ ..]
-                if rest[variable_name(rest).len().max(1) - 1..].starts_with(&[b'_', HOLE]) =>
+                if rest[variable_name(rest).len().max(1) - 1..]
+                    .starts_with(&[b'_', PLACEHOLDER]) =>
             {
                 let end = self.at + variable_name(rest).len() + 2;
                 self.refuse(self.at..end, Refusal::InName);
                 self.skip(end - self.at);
             }
-            [b'`', ..] => self.nested(1, text, Self::backticks),
-            _ => self.literal(quoting, text),
+            [b'`', ..] => self.read_nested(1, text, Self::read_backticks),
+            _ => self.read_literal(quoting, text),
         }
     }
 
-    fn literal(&mut self, quoting: Quoting, text: &mut Vec<u8>) {
+    fn read_literal(&mut self, quoting: Quoting, text: &mut Vec<u8>) {
         if let Some(place) = self.places.get_mut(&self.at) {
-            *place = Place { quoting, accepts: Accepts::Anything, role: None };
+            *place = InsertionPoint { quoting, accepts: Accepts::Anything, role: None };
         }
         text.extend(self.rest().first());
         self.skip(1);
     }
 
-    fn escape(&mut self, text: &mut Vec<u8>) {
+    fn read_escape(&mut self, text: &mut Vec<u8>) {
         self.refuse(self.at..self.at + 2, Refusal::AfterBackslash);
         text.extend(self.rest().get(1).filter(|next| **next != b'\n'));
         self.skip(2);
     }
 
     /// Skips the `opening` bytes of an expansion, and lets `read` read the rest of it.
-    fn nested(&mut self, opening: usize, text: &mut Vec<u8>, read: impl FnOnce(&mut Self)) {
+    fn read_nested(&mut self, opening: usize, text: &mut Vec<u8>, read: impl FnOnce(&mut Self)) {
         text.push(b'$');
         self.skip(opening);
         self.is_unclear |= self.depth == DEPTH_MAX;
@@ -271,30 +278,30 @@ impl<'a> Reader<'a> {
         self.maps.iter().any(|name| name == variable_name(start))
     }
 
-    fn bracketed(&mut self, open: u8, close: u8) {
+    fn read_bracketed(&mut self, open: u8, close: u8) {
         let mut depth = 1;
         while let Some(next) = self.rest().first().filter(|_| depth > 0) {
             depth = depth + usize::from(*next == open) - usize::from(*next == close);
-            self.step(Quoting::Double, &mut Vec::new());
+            self.read_byte_or_expansion(Quoting::Double, &mut Vec::new());
         }
         self.is_unclear |= depth > 0;
     }
 
-    fn array(&mut self) {
+    fn read_array(&mut self) {
         loop {
             self.skip_blanks();
             if self.rest().is_empty() || self.eat(b")") {
                 return;
             }
-            let word = self.word();
+            let word = self.read_word();
             self.skip(usize::from(word.range.is_empty()));
             self.restrict_subscript(&word);
-            self.claim(&word.range, &Role::Argument(word.range.clone()));
+            self.assign_role(&word.range, &Role::Argument(word.range.clone()));
         }
     }
 
     /// Reads the inside of `${ }`, around which `outer` is open.
-    fn parameter(&mut self, outer: Quoting) {
+    fn read_parameter(&mut self, outer: Quoting) {
         self.reads_arguments |= matches!(self.rest(), [b'1' | b'@' | b'*', ..]);
         let subscript = if self.is_map(self.rest()) { Accepts::Anything } else { Accepts::Plain };
         let is_name = |byte: &&u8| byte.is_ascii_alphanumeric() || b"_#!@*".contains(byte);
@@ -302,14 +309,14 @@ impl<'a> Reader<'a> {
 
         let start = self.at;
         if self.eat(b"[") {
-            self.bracketed(b'[', b']');
+            self.read_bracketed(b'[', b']');
             self.restrict_unclaimed(start..self.at, subscript);
         }
 
         if matches!(self.rest(), [b':', next, ..] if !b"-=?+".contains(next)) {
-            return self.arithmetic(b'{', b'}');
+            return self.read_arithmetic(b'{', b'}');
         }
-        if self.rest().starts_with(&[HOLE]) && self.text[self.at - 1] != b'#' {
+        if self.rest().starts_with(&[PLACEHOLDER]) && self.text[self.at - 1] != b'#' {
             self.refuse(self.at..self.at + 1, Refusal::AfterDollar);
             self.skip(1);
         }
@@ -321,11 +328,11 @@ impl<'a> Reader<'a> {
                 [b'\'', quoted @ ..] | [b'$', b'\'', quoted @ ..] if outer == Quoting::Double => {
                     let mut inside = quoted.iter().take_while(|byte| **byte != b'\'');
                     self.is_unclear |=
-                        inside.any(|byte| matches!(*byte, HOLE | b'}' | b'"' | b'`'));
-                    self.unquoted(&mut Vec::new());
+                        inside.any(|byte| matches!(*byte, PLACEHOLDER | b'}' | b'"' | b'`'));
+                    self.read_unquoted(&mut Vec::new());
                 }
-                [b'$', b'{', ..] => self.step(outer, &mut Vec::new()),
-                _ => self.unquoted(&mut Vec::new()),
+                [b'$', b'{', ..] => self.read_byte_or_expansion(outer, &mut Vec::new()),
+                _ => self.read_unquoted(&mut Vec::new()),
             }
         }
 
@@ -333,7 +340,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The shell removes some escapes between backticks before it reads the commands there.
-    fn backticks(&mut self) {
+    fn read_backticks(&mut self) {
         let start = self.at;
         let mut first_escape = None;
         while !matches!(self.rest(), [] | [b'`', ..]) {
@@ -346,7 +353,7 @@ impl<'a> Reader<'a> {
 
         let end = self.at;
         let was_unclear = self.is_unclear;
-        self.within(start..end, |reader| reader.commands(End::Text));
+        self.read_within(start..end, |reader| reader.read_commands(ListEnd::Text));
         if let Some(escape) = first_escape {
             self.refuse(escape..end, Refusal::EscapeInBackticks);
             self.is_unclear = was_unclear;

@@ -21,10 +21,10 @@ const SNAPSHOT_AGE_MAX: Duration = Duration::from_millis(500);
 const JOINING_TIME: Duration = Duration::from_secs(3);
 /// How long a machine stays marked as failing. It writes the mark before each pause, and no pause
 /// is this long.
-const MARK_TTL: Duration = Duration::from_secs(900);
+const FAILING_MARK_TTL: Duration = Duration::from_secs(900);
 
 /// Tells one machine which other machines work for its job, and whether they are failing.
-pub(super) struct Colleagues {
+pub(super) struct OtherMachines {
     pub(super) member: Arc<MachineWorker>,
     /// The start of the job's keys. All of them expire.
     pub(super) prefix: String,
@@ -46,7 +46,7 @@ pub(super) struct Snapshot {
     pub(super) healthy: BTreeSet<String>,
 }
 
-impl Colleagues {
+impl OtherMachines {
     pub(super) fn new(
         member: &Arc<MachineWorker>,
         Assignment { status, description, submitter, .. }: &Assignment,
@@ -68,20 +68,21 @@ impl Colleagues {
         match &*cached {
             Some((time, snapshot)) if time.elapsed() < SNAPSHOT_AGE_MAX => snapshot.clone(),
             _ => {
-                let snapshot = self.fetch().await;
+                let snapshot = self.fetch_snapshot().await;
                 cached.insert((Instant::now(), snapshot)).1.clone()
             }
         }
     }
 
     /// Tells the others whether this machine is failing.
-    pub(super) async fn mark(&self, is_failing: bool) {
+    pub(super) async fn publish_failing(&self, is_failing: bool) {
         let key = format!("{}machines/{}", self.prefix, self.member.name);
-        let write = if is_failing { Write::put(key, "").ttl(MARK_TTL) } else { Write::delete(key) };
+        let write =
+            if is_failing { Write::put(key, "").ttl(FAILING_MARK_TTL) } else { Write::delete(key) };
         let _ = self.member.client.kv().write(write).await;
     }
 
-    async fn fetch(&self) -> Snapshot {
+    async fn fetch_snapshot(&self) -> Snapshot {
         let mut names = if self.is_sticky { BTreeSet::new() } else { self.machines().await };
         names.remove(&self.member.name);
 
@@ -108,7 +109,11 @@ impl Colleagues {
         let listed = listed.into_iter().map(|(_, worker)| worker).filter(works);
         listed
             .map(|worker| worker.machine)
-            .chain(self.machine_states.iter().flat_map(|machine_states| machine_states.expected()))
+            .chain(
+                self.machine_states
+                    .iter()
+                    .flat_map(|machine_states| machine_states.available_soon()),
+            )
             .collect()
     }
 }

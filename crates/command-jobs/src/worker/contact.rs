@@ -7,19 +7,19 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use tokio::sync::Mutex;
 
-use crate::host::Tasks;
+use crate::host::RunningTasks;
 use crate::link::wire::{self, WireReader};
 use crate::link::{Link, Stream, TASKS_MAX};
-use crate::protocol::{AttemptError, Notice, Ready};
+use crate::protocol::{AttemptError, HostCapacity, Notice};
 
-pub(crate) struct Contact {
+pub(crate) struct HostContact {
     pub(crate) link: Link,
-    pub(crate) tasks: Arc<Tasks>,
+    pub(crate) tasks: Arc<RunningTasks>,
     control: Mutex<Stream>,
     has_crashed: Shared<BoxFuture<'static, bool>>,
 }
 
-impl Contact {
+impl HostContact {
     /// After the link has broken, `has_crashed` tells whether the host's process has died, which a
     /// task can cause, or only the way to it.
     pub(crate) fn new(
@@ -32,10 +32,12 @@ impl Contact {
     }
 
     /// Reads the first notice of a host.
-    pub(crate) async fn readiness(control: &mut impl WireReader) -> Result<Ready, AttemptError> {
+    pub(crate) async fn wait_until_ready(
+        control: &mut impl WireReader,
+    ) -> Result<HostCapacity, AttemptError> {
         match wire::receive(control).await? {
             Notice::Ready(ready) => {
-                Ok(Ready { tasks_max: ready.tasks_max.clamp(1, TASKS_MAX), ..ready })
+                Ok(HostCapacity { tasks_max: ready.tasks_max.clamp(1, TASKS_MAX), ..ready })
             }
             Notice::Unfit(reason) => Err(AttemptError::OfMachine(reason)),
             Notice::Leaving | Notice::Stuck(_) => Err(AttemptError::Stopped),
@@ -43,7 +45,7 @@ impl Contact {
     }
 
     /// Resolves when the host takes no further task, with the reason. Fails if the link breaks.
-    pub(crate) async fn leaving(&self) -> io::Result<String> {
+    pub(crate) async fn wait_until_leaving(&self) -> io::Result<String> {
         let Notice::Stuck(reason) = wire::receive(&mut *self.control.lock().await).await? else {
             return Ok("its process was stopped".to_owned());
         };
@@ -59,7 +61,7 @@ impl Contact {
 }
 
 /// Awaits `main`, and drives `side` meanwhile.
-pub(crate) async fn beside<T>(main: impl Future<Output = T>, side: impl Future) -> T {
+pub(crate) async fn with_background<T>(main: impl Future<Output = T>, side: impl Future) -> T {
     tokio::select! {
         result = main => result,
         never = side.then(|_| std::future::pending()) => never,

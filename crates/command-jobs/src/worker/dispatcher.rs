@@ -10,25 +10,25 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::colleagues::Colleagues;
-use super::gate::Gate;
-use super::health::Health;
+use super::colleagues::OtherMachines;
+use super::gate::ClaimGate;
+use super::health::MachineHealth;
 use super::remote_runs::RemoteRun;
-use super::retries::{Next, Retries};
-use super::{Assignment, MachineWorker, Remote, Submitter};
+use super::retries::{Retries, RetryLocation};
+use super::{Assignment, MachineWorker, RemoteHost, Submitter};
 use crate::history::stamp_of;
 use crate::host::{Executor, Placement};
 use crate::link::Link;
-use crate::origin::Key;
-use crate::protocol::{AttemptError, AttemptResult, Completion, Order, Plan, Ready};
-use crate::recording::Recording;
+use crate::origin::StreamId;
+use crate::protocol::{AttemptError, AttemptResult, Completion, HostCapacity, JobPlan, RunOrder};
+use crate::recording::OutputRecording;
 use crate::spool::Spool;
 use crate::stored::{CommandJob, Input, Output, Text};
 
 /// How long a machine that has given a task back claims none, so that another can take that task.
-const YIELD_TIME: Duration = Duration::from_secs(1);
+const PAUSE_AFTER_HAND_BACK: Duration = Duration::from_secs(1);
 /// How long a task that waits for another machine is delayed, so that it does not block the others.
-const DECLINED_DELAY: Duration = Duration::from_millis(250);
+const DECLINED_TASK_DELAY: Duration = Duration::from_millis(250);
 /// For how many lease times a command goes on after its task has lost the lease. The task is
 /// usually claimed again in that time.
 const GRACE_LEASES: u32 = 2;
@@ -36,17 +36,17 @@ const GRACE_LEASES: u32 = 2;
 type TaskResult<T = Output> = Result<T, Failed<Output>>;
 
 /// Where commands run.
-pub(crate) enum Site {
+pub(crate) enum CommandSite {
     Here(Box<Executor>),
-    Linked(Arc<Remote>),
+    Linked(Arc<RemoteHost>),
 }
 
 /// The tasks of one job on one machine.
 pub(super) struct Dispatcher {
-    pub(super) gate: Arc<Gate>,
+    pub(super) gate: Arc<ClaimGate>,
     machine: String,
     job: CommandJob,
-    site: Site,
+    site: CommandSite,
     submitter: Option<Submitter>,
     retries: Retries,
     /// A host can run commands whose tasks the worker of another machine holds.
@@ -58,13 +58,13 @@ pub(super) struct Dispatcher {
 /// A run of a command that has ended.
 pub(super) struct EndedRun {
     verdict: AttemptResult,
-    recording: Recording,
+    recording: OutputRecording,
     /// The claim and the machine that have started it.
     task: Task<Input>,
     dispatcher: Arc<Dispatcher>,
 }
 
-impl Site {
+impl CommandSite {
     fn link(&self) -> Option<&Link> {
         match self {
             Self::Here(_) => None,
@@ -72,15 +72,15 @@ impl Site {
         }
     }
 
-    fn recording(&self) -> Recording {
+    fn recording(&self) -> OutputRecording {
         let folder = match self {
             Self::Here(executor) => executor.plan.parameters.scratch_folder(),
             Self::Linked(_) => std::env::temp_dir(),
         };
-        Recording::new(self.plan().limits, folder)
+        OutputRecording::new(self.plan().limits, folder)
     }
 
-    fn plan(&self) -> &Plan {
+    fn plan(&self) -> &JobPlan {
         match self {
             Self::Here(executor) => &executor.plan,
             Self::Linked(remote) => &remote.plan,
@@ -92,12 +92,15 @@ impl Dispatcher {
     pub(super) fn new(
         member: &Arc<MachineWorker>,
         assignment: &Assignment,
-        site: Site,
-        ready: &Ready,
+        site: CommandSite,
+        ready: &HostCapacity,
     ) -> Arc<Self> {
-        let colleagues = Arc::new(Colleagues::new(member, assignment));
+        let colleagues = Arc::new(OtherMachines::new(member, assignment));
         Arc::new(Self {
-            gate: Arc::new(Gate::new(ready.tasks_max, Health::new(colleagues.clone(), assignment))),
+            gate: Arc::new(ClaimGate::new(
+                ready.tasks_max,
+                MachineHealth::new(colleagues.clone(), assignment),
+            )),
             machine: member.name.clone(),
             job: assignment.job.clone(),
             retries: Retries::new(colleagues, site.plan()),
@@ -116,12 +119,13 @@ impl Dispatcher {
         let health = &self.gate.health;
         let mut history = self.retries.read(task.index).await;
         if self.find_remote_run(&task).is_none()
-            && let Some(decline) = self.retries.decline(&history, health.is_failing()).await
+            && let Some(decline) =
+                self.retries.leave_to_other_machine(&history, health.is_failing()).await
         {
             if decline.is_idle {
-                self.gate.close_for(YIELD_TIME);
+                self.gate.close_for(PAUSE_AFTER_HAND_BACK);
             }
-            return Err(Failed::postpone(DECLINED_DELAY, "it has failed on this machine"));
+            return Err(Failed::postpone(DECLINED_TASK_DELAY, "it has failed on this machine"));
         }
 
         loop {
@@ -130,7 +134,8 @@ impl Dispatcher {
             }
 
             let began = Instant::now();
-            let ended = health.watch(Box::pin(self.attempt(&task, history.lacked_room))).await?;
+            let ended =
+                health.observe_task(Box::pin(self.attempt(&task, history.lacked_room))).await?;
             let EndedRun { verdict, recording, task: started, dispatcher } = ended;
 
             let is_final = matches!(verdict, Err(AttemptError::OfTask(_)));
@@ -148,18 +153,18 @@ impl Dispatcher {
                 Some(_) if is_final => {}
                 Some(reason) => {
                     let next = self.retries.after_failure(&mut history, health.is_failing()).await;
-                    if next == Next::Here {
+                    if next == RetryLocation::Here {
                         continue;
                     }
                     health.note_failure(reason, began.elapsed());
-                    if next == Next::Elsewhere {
+                    if next == RetryLocation::Elsewhere {
                         return Err(Failed::release());
                     }
                 }
             }
 
             self.retries.forget(&history).await;
-            return dispatcher.store(&started, ran, recording).await;
+            return dispatcher.store_result(&started, ran, recording).await;
         }
     }
 
@@ -208,10 +213,10 @@ impl Dispatcher {
         &self,
         task: &Task<Input>,
         runs_alone: bool,
-        recording: &Recording,
+        recording: &OutputRecording,
         stop: impl Future<Output = ()>,
     ) -> AttemptResult {
-        let mut order = Order {
+        let mut order = RunOrder {
             index: task.index,
             attempt: task.attempt,
             token: task.token.number(),
@@ -229,13 +234,13 @@ impl Dispatcher {
         let _shown = live.map(|live| live.show(task, recording.spools()));
 
         match &self.site {
-            Site::Here(executor) => {
+            CommandSite::Here(executor) => {
                 let admitted = executor.admission.admit(&order, None, task.stopping()).await?;
                 let placement = Placement { admitted: &admitted, folder: None, feed, recording };
                 executor.run(&order, placement, stop).await
             }
-            Site::Linked(remote) if remote.contact.link.is_cut() => Err(AttemptError::Busy),
-            Site::Linked(remote) => {
+            CommandSite::Linked(remote) if remote.contact.link.is_cut() => Err(AttemptError::Busy),
+            CommandSite::Linked(remote) => {
                 let mut stop = pin!(stop);
                 let _slot = tokio::select! {
                     slot = self.slots.acquire() => slot,
@@ -256,20 +261,25 @@ impl Dispatcher {
             }
             AttemptError::Busy | AttemptError::Stopped => {}
             AttemptError::Lost => {
-                if let Site::Linked(remote) = &self.site
+                if let CommandSite::Linked(remote) = &self.site
                     && remote.contact.has_crashed().await
                 {
-                    self.gate.close_for(YIELD_TIME);
+                    self.gate.close_for(PAUSE_AFTER_HAND_BACK);
                     return Err(Failed::crash(format!("its worker on {} has died", self.machine)));
                 }
             }
         }
 
-        self.gate.close_for(YIELD_TIME);
+        self.gate.close_for(PAUSE_AFTER_HAND_BACK);
         Err(Failed::release())
     }
 
-    async fn store(&self, task: &Task<Input>, ran: Completion, recording: Recording) -> TaskResult {
+    async fn store_result(
+        &self,
+        task: &Task<Input>,
+        ran: Completion,
+        recording: OutputRecording,
+    ) -> TaskResult {
         let Completion { mut output, mut failure, is_whole } = ran;
         output.machine.clone_from(&self.machine);
         output.token = task.token.number();
@@ -284,10 +294,10 @@ impl Dispatcher {
 
         let name_bytes = output.matches.iter().map(Text::stored_size).sum();
         let diverts = |stream, spool: &Spool| {
-            let key = Key { index: task.index, token: output.token, stream };
+            let key = StreamId { index: task.index, token: output.token, stream };
             self.submitter
                 .as_ref()
-                .is_some_and(|submitter| submitter.origin.transit.divert(key, spool))
+                .is_some_and(|submitter| submitter.origin.transit.keep_for_printer(key, spool))
         };
 
         match recording.store(&self.job, is_whole, name_bytes, diverts).await {
@@ -305,7 +315,7 @@ impl Dispatcher {
         let transit = self.submitter.as_ref().map(|submitter| &submitter.origin.transit);
         if let Some(transit) = transit.filter(|transit| transit.is_used()) {
             // The printer can wait for a task that has gone back, and that needs this slot.
-            let room = timeout(YIELD_TIME, transit.room_for(task.index));
+            let room = timeout(PAUSE_AFTER_HAND_BACK, transit.wait_for_room(task.index));
             room.await.map_err(|_| Failed::release())?;
         }
 

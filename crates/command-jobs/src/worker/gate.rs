@@ -9,17 +9,17 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
 
-use super::health::Health;
+use super::health::MachineHealth;
 
-pub(super) struct Gate {
-    pub(super) health: Health,
+pub(super) struct ClaimGate {
+    pub(super) health: MachineHealth,
     /// A permit for each task for which the machine's resources suffice.
     room: Arc<Semaphore>,
     closed_until: Mutex<Option<Instant>>,
 }
 
-impl Gate {
-    pub(super) fn new(tasks_max: u32, health: Health) -> Self {
+impl ClaimGate {
+    pub(super) fn new(tasks_max: u32, health: MachineHealth) -> Self {
         Self {
             health,
             room: Arc::new(Semaphore::new(tasks_max as usize)),
@@ -32,7 +32,7 @@ impl Gate {
     }
 }
 
-impl althing_work::jobs::Gate for Gate {
+impl althing_work::jobs::Gate for ClaimGate {
     fn pass(&self) -> BoxFuture<'_, OwnedSemaphorePermit> {
         Box::pin(async {
             let permit = self.room.clone().acquire_owned().await.expect("it is never closed");
@@ -46,7 +46,7 @@ impl althing_work::jobs::Gate for Gate {
     }
 }
 
-impl fmt::Debug for Gate {
+impl fmt::Debug for ClaimGate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Gate").finish_non_exhaustive()
     }

@@ -11,21 +11,22 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Assignment;
-use super::colleagues::Colleagues;
+use super::colleagues::OtherMachines;
 use crate::stored::CommandJob;
 
 /// The failures in a row that pause a machine: before its first success, and after it.
-const FAILURES_MAX: (u32, u32) = (3, 10);
+const FAILURES_BEFORE_PAUSE: (u32, u32) = (3, 10);
 /// The first and the longest time until a paused machine tries one more task.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
+const FAILING_MACHINE_PAUSE: (Duration, Duration) =
+    (Duration::from_secs(10), Duration::from_secs(600));
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A task that runs this long, and three times as long as any failure, shows that the machine
 /// works.
 const HEALTHY_RUN_TIME: Duration = Duration::from_secs(5);
 
 /// Counts the failures of one machine in one job, and pauses the machine.
-pub(super) struct Health {
-    colleagues: Arc<Colleagues>,
+pub(super) struct MachineHealth {
+    colleagues: Arc<OtherMachines>,
     job: CommandJob,
     name: String,
     record: Mutex<Record>,
@@ -42,9 +43,10 @@ struct Record {
     has_warned: bool,
 }
 
-impl Health {
-    pub(super) fn new(colleagues: Arc<Colleagues>, assignment: &Assignment) -> Self {
-        let record = Mutex::new(Record { failures_max: FAILURES_MAX.0, ..Record::default() });
+impl MachineHealth {
+    pub(super) fn new(colleagues: Arc<OtherMachines>, assignment: &Assignment) -> Self {
+        let record =
+            Mutex::new(Record { failures_max: FAILURES_BEFORE_PAUSE.0, ..Record::default() });
         Self {
             colleagues,
             job: assignment.job.clone(),
@@ -59,7 +61,7 @@ impl Health {
     }
 
     /// Awaits a `task`. A long one need not end to count as a success of the machine.
-    pub(super) async fn watch<T>(&self, task: impl Future<Output = T>) -> T {
+    pub(super) async fn observe_task<T>(&self, task: impl Future<Output = T>) -> T {
         let mut task = pin!(task);
         let proof = HEALTHY_RUN_TIME.max(self.record.lock().longest_failure * 3);
 
@@ -80,12 +82,12 @@ impl Health {
         let was_marked = {
             let mut record = self.record.lock();
             record.failures = 0;
-            record.failures_max = record.failures_max.max(FAILURES_MAX.1);
+            record.failures_max = record.failures_max.max(FAILURES_BEFORE_PAUSE.1);
             std::mem::take(&mut record.is_marked)
         };
         if was_marked {
             self.end_pause();
-            self.colleagues.mark(false).await;
+            self.colleagues.publish_failing(false).await;
         }
     }
 
@@ -104,11 +106,12 @@ impl Health {
             return true;
         }
 
-        self.colleagues.mark(true).await;
+        self.colleagues.publish_failing(true).await;
         let end = {
             let mut record = self.record.lock();
             record.is_marked = true;
-            record.pause = (record.pause * 3).clamp(PAUSE.0, PAUSE.1);
+            record.pause =
+                (record.pause * 3).clamp(FAILING_MACHINE_PAUSE.0, FAILING_MACHINE_PAUSE.1);
             Instant::now() + record.pause
         };
 
@@ -128,7 +131,9 @@ impl Health {
             let before = *first.get_or_insert((now.done, now.failed));
             let done = now.done.saturating_sub(before.0);
             match now.failed.saturating_sub(before.1) {
-                failed if failed > FAILURES_MAX.0.into() && failed * 4 >= done => return true,
+                failed if failed > FAILURES_BEFORE_PAUSE.0.into() && failed * 4 >= done => {
+                    return true;
+                }
                 0 if done > 0 => self.warn_of_pause(),
                 _ => {}
             }

@@ -14,18 +14,18 @@ use crate::spool::Spool;
 use crate::stored::Input;
 
 /// How long a task's lines wait for those of earlier tasks.
-const ORDER_WAIT: Duration = Duration::from_secs(1);
+const WAIT_FOR_EARLIER_TASKS: Duration = Duration::from_secs(1);
 /// Maximum number of bytes that one poll takes from a stream. A longer line waits for its result.
 const POLL_BYTES_MAX: u64 = 1 << 20;
 
 /// The running tasks, and the finished ones of which a part is printed, by index.
 pub struct Live {
-    tasks: Mutex<BTreeMap<u64, Shown>>,
+    tasks: Mutex<BTreeMap<u64, ShownCommand>>,
     /// Whether every task waits for the earlier ones.
     keeps_order: bool,
 }
 
-struct Shown {
+struct ShownCommand {
     input: Input,
     token: u64,
     began: Instant,
@@ -52,8 +52,14 @@ impl Live {
         let input = task.input.clone();
         let token = task.token.number();
         let began = Instant::now();
-        let shown =
-            Shown { input, token, began, spools: Some(spools), printed: [0; 2], has_ended: false };
+        let shown = ShownCommand {
+            input,
+            token,
+            began,
+            spools: Some(spools),
+            printed: [0; 2],
+            has_ended: false,
+        };
         self.tasks.lock().insert(task.index, shown);
 
         scopeguard::guard(task.index, |index| {
@@ -102,7 +108,7 @@ impl Live {
         shown.filter(|shown| shown.token == token).map_or([0; 2], |shown| shown.printed)
     }
 
-    fn has_waited(&self, shown: &Shown) -> bool {
-        !self.keeps_order && shown.began.elapsed() > ORDER_WAIT
+    fn has_waited(&self, shown: &ShownCommand) -> bool {
+        !self.keeps_order && shown.began.elapsed() > WAIT_FOR_EARLIER_TASKS
     }
 }

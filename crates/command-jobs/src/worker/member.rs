@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::dispatcher::Dispatcher;
-use super::{Assignment, Site};
+use super::{Assignment, CommandSite};
 use crate::Warn;
-use crate::host::Tasks;
-use crate::protocol::Ready;
+use crate::host::RunningTasks;
+use crate::protocol::HostCapacity;
 
 /// The number of running tasks that the list of workers shows for one job.
 const LISTED_TASKS_MAX: usize = 16;
@@ -26,7 +26,7 @@ pub(crate) struct MachineWorker {
     pub(crate) client: Client,
     pub(crate) name: String,
     pub(crate) worker: Worker,
-    pub(crate) tasks: Arc<Tasks>,
+    pub(crate) tasks: Arc<RunningTasks>,
     /// The jobs for which it works, and those that it has left, by name.
     jobs: Mutex<BTreeMap<String, JobEntry>>,
     warn: Warn,
@@ -37,7 +37,7 @@ impl MachineWorker {
         client: &Client,
         name: &str,
         worker: Worker,
-        tasks: &Arc<Tasks>,
+        tasks: &Arc<RunningTasks>,
         warn: Warn,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -51,7 +51,7 @@ impl MachineWorker {
     }
 
     /// Lists the job during `work`, and afterwards if that finds the machine [unfit](super::unfit).
-    pub(crate) async fn take_part(
+    pub(crate) async fn join_job(
         &self,
         status: &Status,
         work: impl Future<Output = Result<(), Error>>,
@@ -75,8 +75,8 @@ impl MachineWorker {
     pub(crate) async fn dispatch(
         self: &Arc<Self>,
         assignment: &Assignment,
-        site: Site,
-        ready: &Ready,
+        site: CommandSite,
+        ready: &HostCapacity,
         stop: impl Future<Output = ()>,
     ) -> Result<(), Error> {
         let Assignment { job, status, submitter, .. } = assignment;
@@ -109,7 +109,7 @@ impl MachineWorker {
         joined.expect("the worker does not panic")
     }
 
-    pub(crate) async fn publish(self: &Arc<Self>) -> Infallible {
+    pub(crate) async fn publish_in_roster(self: &Arc<Self>) -> Infallible {
         let member = self.clone();
         roster::publish(&self.client, &self.worker, move || member.listed_jobs()).await
     }
@@ -118,7 +118,7 @@ impl MachineWorker {
         self.jobs.lock().get(job)?.left.clone()
     }
 
-    pub(super) fn forget_unless(&self, exists: impl Fn(&str) -> bool) {
+    pub(super) fn retain_jobs(&self, exists: impl Fn(&str) -> bool) {
         self.jobs.lock().retain(|name, job| job.left.is_none() || exists(name));
     }
 

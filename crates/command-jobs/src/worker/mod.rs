@@ -23,18 +23,18 @@ use althing_share::share::Side;
 use althing_work::jobs::{Crashes, Status};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::contact::{Contact, beside};
-pub(crate) use self::dispatcher::Site;
+pub(crate) use self::contact::{HostContact, with_background};
+pub(crate) use self::dispatcher::CommandSite;
 pub use self::live::{Lines, Live};
 pub(crate) use self::member::MachineWorker;
-pub(crate) use self::remote::Remote;
+pub(crate) use self::remote::RemoteHost;
 pub use self::remote_runs::RemoteRuns;
 use crate::Warn;
 use crate::host::{Executor, Host, agent};
 use crate::link::{Link, Mode};
 use crate::machine_states::MachineStates;
 use crate::origin::Origin;
-use crate::protocol::{AttemptError, Limits, Plan, Ready};
+use crate::protocol::{AttemptError, HostCapacity, JobPlan, OutputLimits};
 use crate::sent::{LocalCopy, Senders};
 use crate::stored::{CommandJob, Description, Parameters};
 
@@ -73,16 +73,16 @@ pub struct Submitter {
 }
 
 impl Assignment {
-    pub(crate) async fn plan(&self) -> Result<Plan, Error> {
+    pub(crate) async fn plan(&self) -> Result<JobPlan, Error> {
         let limits = self.job.limits().await?;
         let mut parameters = Parameters::of(&self.status);
         parameters.temporary_folder.take_if(|_| self.keeps_folder);
-        Ok(Plan {
+        Ok(JobPlan {
             name: self.status.name.clone(),
             id: self.status.id,
             description: self.description.clone(),
             parameters,
-            limits: Limits {
+            limits: OutputLimits {
                 json_bytes: limits.json_bytes,
                 attachment_bytes: limits.attachment_bytes,
             },
@@ -125,7 +125,7 @@ impl Machine {
             stopped.cancel();
         };
 
-        beside(self.work_until(assignment, &stopped), forward).await
+        with_background(self.work_until(assignment, &stopped), forward).await
     }
 
     /// Returns whether a command runs.
@@ -135,7 +135,7 @@ impl Machine {
 
     /// Resolves when no task has run for this time.
     pub async fn idle_for(&self, time: Duration) {
-        self.host.tasks.idle_for(time).await;
+        self.host.tasks.wait_until_idle_for(time).await;
     }
 
     /// Returns why this machine has left a job.
@@ -145,13 +145,13 @@ impl Machine {
 
     /// Forgets the jobs that it has left and for which `exists` is false.
     pub fn forget_unless(&self, exists: impl Fn(&str) -> bool) {
-        self.member.forget_unless(exists);
+        self.member.retain_jobs(exists);
     }
 
     /// Keeps this machine in the list of workers.
     #[compile_once]
     pub async fn publish(&self) -> Infallible {
-        self.member.publish().await
+        self.member.publish_in_roster().await
     }
 
     #[compile_once]
@@ -172,7 +172,7 @@ impl Machine {
                 _ => self.work_directly(assignment, stop).await,
             }
         };
-        self.member.take_part(&assignment.status, pin!(work)).await
+        self.member.join_job(&assignment.status, pin!(work)).await
     }
 
     async fn work_directly(
@@ -196,7 +196,7 @@ impl Machine {
             let changes = copy.as_ref().map(|copy| copy.changes.clone());
             let executor =
                 Executor::new(&self.host, assignment.plan().await?, changes, *keeps_folder);
-            Ok::<_, Error>(Some((executor.await.map_err(unfit)?, copy)))
+            Ok::<_, Error>(Some((executor.await.map_err(unfit_machine_error)?, copy)))
         };
 
         let prepared = tokio::select! {
@@ -205,8 +205,9 @@ impl Machine {
         };
         let Some((executor, _copy)) = prepared else { return Ok(()) };
 
-        let ready = Ready { slots: Some(self.host.settings.slots), ..executor.ready() };
-        self.member.dispatch(assignment, Site::Here(Box::new(executor)), &ready, stop).await
+        let ready =
+            HostCapacity { slots: Some(self.host.settings.slots), ..executor.offered_capacity() };
+        self.member.dispatch(assignment, CommandSite::Here(Box::new(executor)), &ready, stop).await
     }
 
     /// Files take the same way to the submitter's own tasks as to any other.
@@ -216,26 +217,27 @@ impl Machine {
         submitter: &Submitter,
         stop: impl Future<Output = ()>,
     ) -> Result<(), Error> {
-        let (near, far) = Link::pair();
+        let (near, far) = Link::in_process_pair();
 
         let work = async {
             let mut stop = pin!(stop);
             let submitter = Submitter { lease: Duration::MAX, ..submitter.clone() };
-            let start = Remote::start(near, assignment.plan().await?, &submitter, async { false });
+            let start =
+                RemoteHost::start(near, assignment.plan().await?, &submitter, async { false });
             let (remote, ready) = tokio::select! {
                 started = start => started.map_err(|setback| match setback {
-                    AttemptError::OfMachine(reason) => unfit(reason),
-                    _ => unfit("it has stopped".to_owned()),
+                    AttemptError::OfMachine(reason) => unfit_machine_error(reason),
+                    _ => unfit_machine_error("it has stopped".to_owned()),
                 })?,
                 () = &mut stop => return Ok(()),
             };
 
             let _closing = scopeguard::guard(remote.clone(), |remote| remote.contact.link.close());
-            let ready = Ready { slots: Some(self.host.settings.slots), ..ready };
-            self.member.dispatch(assignment, Site::Linked(remote), &ready, stop).await
+            let ready = HostCapacity { slots: Some(self.host.settings.slots), ..ready };
+            self.member.dispatch(assignment, CommandSite::Linked(remote), &ready, stop).await
         };
 
-        tokio::join!(work, agent::serve(&self.host, far, agent::Slots::OfSubmitter)).0
+        tokio::join!(work, agent::serve(&self.host, far, agent::SlotOwner::OfSubmitter)).0
     }
 
     /// Lends the host to the job's submitter, which has the files and so holds the tasks.
@@ -254,8 +256,8 @@ impl Machine {
             };
 
             let link = Link::new(connection, Mode::Server);
-            if let Some(reason) = agent::serve(&self.host, link, agent::Slots::OfHost).await {
-                return Err(unfit(reason));
+            if let Some(reason) = agent::serve(&self.host, link, agent::SlotOwner::OfHost).await {
+                return Err(unfit_machine_error(reason));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -306,6 +308,6 @@ impl Machine {
 }
 
 /// Returns the error by which a worker leaves a job that other machines may still run.
-pub(crate) fn unfit(reason: String) -> Error {
+pub(crate) fn unfit_machine_error(reason: String) -> Error {
     Error::new(ErrorKind::Unsupported, reason)
 }

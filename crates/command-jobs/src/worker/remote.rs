@@ -6,32 +6,34 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures_util::FutureExt as _;
 use scopeguard::ScopeGuard;
 
-use super::{Contact, Submitter, beside};
-use crate::host::{Feed, feed};
+use super::{HostContact, Submitter, with_background};
+use crate::host::{BlockStream, feed};
 use crate::link::Link;
 use crate::link::tree::{self, Durability};
 use crate::link::wire::{self, WireReader, WireWriter};
-use crate::origin::{Attempt, Origin, Versions};
-use crate::protocol::{AttemptError, AttemptResult, Event, Order, Plan, Ready, Request, VERSION};
-use crate::recording::{Fault, Recording};
+use crate::origin::{Attempt, FileVersions, Origin};
+use crate::protocol::{
+    AttemptError, AttemptResult, Event, HostCapacity, JobPlan, Request, RunOrder, VERSION,
+};
+use crate::recording::{OutputRecording, RecordingError};
 use crate::stored::{RestPolicy, Text};
 
-pub(crate) struct Remote {
-    pub(crate) contact: Contact,
-    pub(super) plan: Plan,
+pub(crate) struct RemoteHost {
+    pub(crate) contact: HostContact,
+    pub(super) plan: JobPlan,
     origin: Arc<Origin>,
     next_number: AtomicU64,
 }
 
-impl Remote {
+impl RemoteHost {
     /// Prepares the host.
     pub(crate) async fn start(
         link: Link,
-        plan: Plan,
+        plan: JobPlan,
         submitter: &Submitter,
         has_crashed: impl Future<Output = bool> + Send + 'static,
-    ) -> Result<(Arc<Self>, Ready), AttemptError> {
-        let bases = submitter.origin.bases(&plan).await.map_err(|reason| {
+    ) -> Result<(Arc<Self>, HostCapacity), AttemptError> {
+        let bases = submitter.origin.base_files(&plan).await.map_err(|reason| {
             submitter.origin.fail(&reason);
             AttemptError::Stopped
         })?;
@@ -56,16 +58,17 @@ impl Remote {
                 }
                 Ok(())
             };
-            let senders = submitter.senders.with(bases);
+            let senders = submitter.senders.with_base_files(bases);
             tokio::try_join!(announce, senders.serve(stream)).map(drop)
         };
 
         // The host notices any fault in this exchange, and reports it.
-        let ready = beside(Contact::readiness(&mut from), prepare_machine).await?;
-        link.set_silence(submitter.lease);
+        let ready =
+            with_background(HostContact::wait_until_ready(&mut from), prepare_machine).await?;
+        link.set_silence_limit(submitter.lease);
 
         let remote = Self {
-            contact: Contact::new(link, from.unsplit(to), has_crashed),
+            contact: HostContact::new(link, from.unsplit(to), has_crashed),
             plan,
             origin: submitter.origin.clone(),
             next_number: AtomicU64::new(0),
@@ -76,9 +79,9 @@ impl Remote {
     /// Like [`Executor::run`](crate::host::Executor::run). Cancelling ends the command too.
     pub(super) async fn run(
         self: &Arc<Self>,
-        order: &Order,
-        feed: Option<Feed<'_>>,
-        recording: &Recording,
+        order: &RunOrder,
+        feed: Option<BlockStream<'_>>,
+        recording: &OutputRecording,
         stop: impl Future<Output = ()>,
     ) -> AttemptResult {
         let _listed = self.contact.tasks.add(self.plan.id, order.index + 1);
@@ -100,12 +103,12 @@ impl Remote {
             }
         };
 
-        let mut ran = beside(exchange, stop.map(|()| self.stop(number))).await?;
+        let mut ran = with_background(exchange, stop.map(|()| self.stop(number))).await?;
         ScopeGuard::into_inner(running);
 
         if let Some(versions) = transferred.filter(|_| ran.failure.is_none()) {
-            let paths = order.returns_with(&ran.output.matches);
-            let stamp = self.origin.returns.stamp(
+            let paths = order.paths_to_return(&ran.output.matches);
+            let stamp = self.origin.returns.stamp_of_transfers(
                 versions,
                 self.attempt(order),
                 &paths,
@@ -123,7 +126,7 @@ impl Remote {
         Ok(ran)
     }
 
-    const fn attempt(&self, order: &Order) -> Attempt {
+    const fn attempt(&self, order: &RunOrder) -> Attempt {
         Attempt { job: self.plan.id, index: order.index, token: order.token }
     }
 
@@ -137,8 +140,8 @@ impl Remote {
 
     async fn upload(
         &self,
-        order: &Order,
-        feed: Option<Feed<'_>>,
+        order: &RunOrder,
+        feed: Option<BlockStream<'_>>,
         to: &mut impl WireWriter,
     ) -> Result<(), AttemptError> {
         let description = &self.plan.description;
@@ -154,19 +157,19 @@ impl Remote {
 
     async fn download(
         &self,
-        order: &Order,
-        recording: &Recording,
+        order: &RunOrder,
+        recording: &OutputRecording,
         from: &mut impl WireReader,
     ) -> AttemptResult {
         let mut staged = None;
         let mut matches = Vec::new();
 
         let mut ran = loop {
-            match wire::receive_with(from).await? {
+            match wire::receive_with_payload(from).await? {
                 (Event::Output(stream), bytes) => {
                     recording.add_kept(stream, &bytes).map_err(|fault| match fault {
-                        Fault::OfTask(reason) => AttemptError::OfTask(reason),
-                        Fault::OfMachine(reason) => AttemptError::OfSubmitter(reason),
+                        RecordingError::OfTask(reason) => AttemptError::OfTask(reason),
+                        RecordingError::OfMachine(reason) => AttemptError::OfSubmitter(reason),
                     })?
                 }
                 (Event::Files(found), _) => {
@@ -177,7 +180,7 @@ impl Remote {
                     if !found.iter().all(is_asked) {
                         return Err(AttemptError::Lost);
                     }
-                    let paths = order.returns_with(&found);
+                    let paths = order.paths_to_return(&found);
                     staged = self.origin.returns.stage(self.attempt(order), paths, from).await?;
                     matches = found;
                 }
@@ -196,7 +199,7 @@ impl Remote {
 
     async fn receive_rest(
         &self,
-        order: &Order,
+        order: &RunOrder,
         from: &mut impl WireReader,
     ) -> Result<(), AttemptError> {
         let RestPolicy::Return(folder) = &self.plan.parameters.rest else {
@@ -211,16 +214,16 @@ impl Remote {
 
         match tree::receive(from, std::slice::from_ref(&place), Durability::Synced).await {
             // The host keeps what it cannot send.
-            Ok(()) | Err(tree::Fault::Unreadable(_)) => Ok(()),
-            Err(tree::Fault::Link) => Err(AttemptError::Lost),
-            Err(tree::Fault::Unwritable(_, error)) => {
+            Ok(()) | Err(tree::TransferError::Unreadable(_)) => Ok(()),
+            Err(tree::TransferError::Link) => Err(AttemptError::Lost),
+            Err(tree::TransferError::Unwritable(_, error)) => {
                 Err(AttemptError::OfSubmitter(format!("cannot write to {place:?}: {error}")))
             }
         }
     }
 }
 
-async fn versions_of_transfers(order: &Order) -> Option<Versions> {
+async fn versions_of_transfers(order: &RunOrder) -> Option<FileVersions> {
     let transfers = Some(order.transfers.clone()).filter(|transfers| !transfers.is_empty())?;
-    Some(althing_process::blocking(move || Versions::read(&transfers)).await)
+    Some(althing_process::blocking(move || FileVersions::read(&transfers)).await)
 }

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::colleagues::Colleagues;
-use crate::protocol::Plan;
+use super::colleagues::OtherMachines;
+use crate::protocol::JobPlan;
 
 /// The least number of attempts of a task whose files did not fit the disk. Its command has not
 /// run.
@@ -21,19 +21,19 @@ const TRIES_FOR_ROOM: u32 = 3;
 /// How long a healthy machine leaves a task to others, which may be busy for much longer.
 const DECLINE_TIME_MAX: Duration = Duration::from_secs(60);
 /// The number of declined tasks that a machine remembers.
-const DECLINED_MAX: usize = 10_000;
+const DECLINED_TASKS_MAX: usize = 10_000;
 const HISTORY_TTL: Duration = Duration::from_hours(7 * 24);
 
 pub(super) struct Retries {
-    colleagues: Arc<Colleagues>,
+    colleagues: Arc<OtherMachines>,
     tries: u32,
     has_histories: bool,
-    declined: Mutex<Declined>,
+    declined: Mutex<DeclinedTasks>,
 }
 
 /// The failures of one task so far.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct History {
+pub(super) struct FailureHistory {
     failures: u32,
     machines: BTreeSet<String>,
     pub(super) lacked_room: bool,
@@ -45,7 +45,7 @@ pub(super) struct History {
 
 /// Where the next attempt of a failed task runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum RetryLocation {
     Here,
     Elsewhere,
     Nowhere,
@@ -59,38 +59,42 @@ pub(super) struct Decline {
 
 /// The tasks that a machine has left to others.
 #[derive(Default)]
-struct Declined {
+struct DeclinedTasks {
     since: BTreeMap<u64, Instant>,
     /// Those since the machine has last accepted a task.
     recent: BTreeSet<u64>,
 }
 
 impl Retries {
-    pub(super) fn new(colleagues: Arc<Colleagues>, plan: &Plan) -> Self {
+    pub(super) fn new(colleagues: Arc<OtherMachines>, plan: &JobPlan) -> Self {
         let tries = plan.parameters.tries.unwrap_or(1);
         let has_histories = tries > 1 || plan.description.files.is_some();
         Self { colleagues, tries, has_histories, declined: Mutex::default() }
     }
 
-    pub(super) async fn read(&self, index: u64) -> History {
+    pub(super) async fn read(&self, index: u64) -> FailureHistory {
         if self.has_histories
             && let Ok(Some(entry)) = self.colleagues.member.client.kv().get(&self.key(index)).await
             && let Ok(stored) = serde_json::from_slice(&entry.value)
         {
-            return History { index, is_stored: true, ..stored };
+            return FailureHistory { index, is_stored: true, ..stored };
         }
-        History { index, ..History::default() }
+        FailureHistory { index, ..FailureHistory::default() }
     }
 
     /// Returns `None` if this machine should run the task.
-    pub(super) async fn decline(&self, history: &History, is_failing: bool) -> Option<Decline> {
+    pub(super) async fn leave_to_other_machine(
+        &self,
+        history: &FailureHistory,
+        is_failing: bool,
+    ) -> Option<Decline> {
         let is_unwanted = history.machines.contains(&self.colleagues.member.name)
             || is_failing && history.is_stored;
         let declines = is_unwanted && self.has_better_machine(history, is_failing).await;
 
         let mut declined = self.declined.lock();
-        if declined.since.len() >= DECLINED_MAX {
-            *declined = Declined::default();
+        if declined.since.len() >= DECLINED_TASKS_MAX {
+            *declined = DeclinedTasks::default();
         }
 
         if declines {
@@ -104,17 +108,21 @@ impl Retries {
         None
     }
 
-    pub(super) async fn after_failure(&self, history: &mut History, is_failing: bool) -> Next {
+    pub(super) async fn after_failure(
+        &self,
+        history: &mut FailureHistory,
+        is_failing: bool,
+    ) -> RetryLocation {
         history.failures += 1;
         history.machines.insert(self.colleagues.member.name.clone());
 
         if history.failures >= self.tries.max(if history.lacked_room { TRIES_FOR_ROOM } else { 1 })
         {
-            return Next::Nowhere;
+            return RetryLocation::Nowhere;
         }
 
         if !self.has_better_machine(history, is_failing).await {
-            return Next::Here;
+            return RetryLocation::Here;
         }
 
         history.is_stored = true;
@@ -126,18 +134,18 @@ impl Retries {
             .kv()
             .write(write)
             .await
-            .map_or(Next::Here, |_| Next::Elsewhere)
+            .map_or(RetryLocation::Here, |_| RetryLocation::Elsewhere)
     }
 
     /// Lets `job retry` start with all attempts.
-    pub(super) async fn forget(&self, history: &History) {
+    pub(super) async fn forget(&self, history: &FailureHistory) {
         if history.is_stored {
             // The key expires.
             let _ = self.colleagues.member.client.kv().delete(&self.key(history.index)).await;
         }
     }
 
-    async fn has_better_machine(&self, history: &History, is_failing: bool) -> bool {
+    async fn has_better_machine(&self, history: &FailureHistory, is_failing: bool) -> bool {
         let healthy = Box::pin(self.colleagues.read()).await.healthy;
         healthy.iter().any(|name| is_failing || !history.machines.contains(name))
     }

@@ -44,7 +44,7 @@ impl IdentityTracker {
     }
 
     /// Returns what this node says to `peer` in a handshake.
-    pub(crate) fn introduce(&self, peer: NodeId, shared: &Shared) -> Introduction {
+    pub(crate) fn introduction_for(&self, peer: NodeId, shared: &Shared) -> Introduction {
         let membership = shared.membership();
         // The witness does not see which members have published themselves.
         let is_known = membership.was_added(peer)
@@ -54,7 +54,7 @@ impl IdentityTracker {
     }
 
     /// Records an accepted peer, and the identity that it has stored.
-    pub(crate) fn meet(&self, peer: NodeId, stored: Option<ClusterIdentity>) {
+    pub(crate) fn record_peer(&self, peer: NodeId, stored: Option<ClusterIdentity>) {
         self.record.send_modify(|record| record.meet(peer, stored));
     }
 
@@ -64,7 +64,7 @@ impl IdentityTracker {
     }
 
     /// Waits until the identity is on disk.
-    pub(crate) async fn stored(&self) -> ClusterIdentity {
+    pub(crate) async fn wait_until_stored(&self) -> ClusterIdentity {
         let mut changes = self.record.subscribe();
         let record = changes.wait_for(|record| record.identity().is_some()).await;
         record.ok().and_then(|record| record.identity()).expect("the sender outlives the wait")
@@ -120,7 +120,7 @@ impl IdentityTracker {
 }
 
 /// Returns the error text for a peer with another cluster identity.
-pub(crate) fn mismatch(ours: Introduction, theirs: Introduction) -> String {
+pub(crate) fn mismatch_message(ours: Introduction, theirs: Introduction) -> String {
     let show = |side: Introduction| {
         side.identity().map_or_else(|| "none".to_owned(), |identity| identity.to_string())
     };

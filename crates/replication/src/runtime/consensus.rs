@@ -30,7 +30,7 @@ impl Consensus {
     }
 
     /// Returns the name and version of the wire protocol.
-    pub(crate) const fn protocol(self) -> &'static str {
+    pub(crate) const fn wire_protocol(self) -> &'static str {
         match self {
             Self::Raft => raft::Message::PROTOCOL,
             Self::Paxos => paxos::Message::PROTOCOL,
@@ -62,7 +62,7 @@ mod tests {
         for consensus in Consensus::ALL {
             assert_eq!(consensus.name().parse(), Ok(consensus));
             // Data folders of earlier builds are matched by the part before the version.
-            let (name, _) = consensus.protocol().split_once('/').expect("it has a version");
+            let (name, _) = consensus.wire_protocol().split_once('/').expect("it has a version");
             assert_eq!(name, consensus.name());
         }
         assert_eq!("Raft".parse::<Consensus>(), Err("expected raft or paxos".to_owned()));

@@ -14,12 +14,12 @@ use tokio::net::{TcpListener, TcpStream, UnixListener};
 #[derive(Debug)]
 pub struct Socket {
     listener: Listener<net::TcpListener, unix::net::UnixListener>,
-    security: Security,
+    security: TlsUse,
 }
 
 /// Whether the connections of a socket use the TLS of its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Security {
+enum TlsUse {
     Tls,
     Plain,
     /// The first bytes of each connection decide.
@@ -39,17 +39,17 @@ const LISTEN_BACKLOG: i32 = 4096;
 impl Socket {
     /// Exempts the socket from the TLS of its service.
     pub fn without_tls(self) -> Self {
-        Self { security: Security::Plain, ..self }
+        Self { security: TlsUse::Plain, ..self }
     }
 
     /// Lets each connection choose whether it uses the TLS of its service.
     pub fn with_optional_tls(self) -> Self {
-        Self { security: Security::Either, ..self }
+        Self { security: TlsUse::Either, ..self }
     }
 
     #[doc(hidden)]
     pub fn is_plain(&self) -> bool {
-        self.security == Security::Plain
+        self.security == TlsUse::Plain
     }
 
     pub(crate) fn try_clone(&self) -> io::Result<Self> {
@@ -69,7 +69,7 @@ impl Socket {
         }
     }
 
-    fn register(self) -> io::Result<(Listener, Security)> {
+    fn register(self) -> io::Result<(Listener, TlsUse)> {
         let socket = match &self.listener {
             Listener::Tcp(socket) => SockRef::from(socket),
             Listener::Unix(socket) => SockRef::from(socket),
@@ -86,20 +86,20 @@ impl Socket {
 
 impl From<net::TcpListener> for Socket {
     fn from(socket: net::TcpListener) -> Self {
-        Self { listener: Listener::Tcp(socket), security: Security::Tls }
+        Self { listener: Listener::Tcp(socket), security: TlsUse::Tls }
     }
 }
 
 impl From<unix::net::UnixListener> for Socket {
     fn from(socket: unix::net::UnixListener) -> Self {
-        Self { listener: Listener::Unix(socket), security: Security::Tls }
+        Self { listener: Listener::Unix(socket), security: TlsUse::Tls }
     }
 }
 
 /// The listening sockets of one service.
 #[derive(Debug)]
 pub struct ListenerSet {
-    sockets: Vec<(Listener, Security)>,
+    sockets: Vec<(Listener, TlsUse)>,
     /// The socket that is polled first. It rotates, so that a busy socket starves no other.
     next: usize,
 }
@@ -111,15 +111,15 @@ pub struct Accepted {
     pub stream: TcpStream,
     /// The other side. That of a Unix socket counts as loopback.
     pub address: SocketAddr,
-    security: Security,
+    security: TlsUse,
 }
 
 impl Accepted {
     /// Returns whether it uses TLS, if the service has that. It may wait for the first bytes.
     pub async fn wants_tls(&self) -> io::Result<bool> {
         match self.security {
-            Security::Either => starts_with_tls(&self.stream).await,
-            security => Ok(security == Security::Tls),
+            TlsUse::Either => starts_with_tls(&self.stream).await,
+            security => Ok(security == TlsUse::Tls),
         }
     }
 }
@@ -127,10 +127,10 @@ impl Accepted {
 /// Waits for the first bytes, and returns whether they start a TLS handshake record.
 pub async fn starts_with_tls(stream: &TcpStream) -> io::Result<bool> {
     /// The record's type and major version (RFC 8446 section 5.1).
-    const START: [u8; 2] = [22, 3];
-    let mut first = START;
+    const TLS_RECORD_START: [u8; 2] = [22, 3];
+    let mut first = TLS_RECORD_START;
     stream.peek(&mut first).await?;
-    Ok(first == START)
+    Ok(first == TLS_RECORD_START)
 }
 
 impl ListenerSet {
@@ -172,6 +172,6 @@ impl Listener {
 
 impl From<TcpListener> for ListenerSet {
     fn from(socket: TcpListener) -> Self {
-        Self { sockets: vec![(Listener::Tcp(socket), Security::Tls)], next: 0 }
+        Self { sockets: vec![(Listener::Tcp(socket), TlsUse::Tls)], next: 0 }
     }
 }

@@ -80,7 +80,7 @@ const ZERO_FILL_COMMIT_BYTES_MAX: usize = 64 << 10;
 /// Number of commits to wait after a failed preallocation.
 const PREALLOCATION_RETRY_COMMITS: u32 = 10_000;
 
-const SLOW_SYNC: Duration = Duration::from_secs(1);
+const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
 /// The time by which the commit mark can lag.
 const MARK_INTERVAL: Duration = Duration::from_millis(10);
 /// The interval at which an idle log checks whether the mark is behind.
@@ -112,7 +112,12 @@ impl LogWriter {
             self.wal.commit(&records)?;
             let took = started.elapsed();
             self.shared.metrics().wal_fsync.observe(took);
-            self.shared.metrics().slow_syncs.observe("slow fdatasync", "log", took, SLOW_SYNC);
+            self.shared.metrics().slow_syncs.observe(
+                "slow fdatasync",
+                "log",
+                took,
+                SLOW_SYNC_THRESHOLD,
+            );
 
             if events.send(Event::Persisted(op)).is_err() {
                 return Ok(());
@@ -136,7 +141,7 @@ impl LogWriter {
     }
 
     fn mark_commit(&mut self) {
-        let held = self.shared.published.held();
+        let held = self.shared.published.durable_committed_index();
         if let Some(mark) = self.mark.as_mut().filter(|_| held > self.marked.0) {
             // The log's own writes report a failing disk.
             let _ = mark.write(held);

@@ -15,7 +15,7 @@ use crate::runtime::application::Application;
 use crate::runtime::cluster_identity::IdentityTracker;
 use crate::runtime::peer_positions::PeerPositionTracker;
 use crate::runtime::peers::NodeIdentity;
-use crate::runtime::restore::STAGING;
+use crate::runtime::restore::STAGING_FOLDER;
 use crate::runtime::settings::Settings;
 use crate::runtime::{NodeError, random};
 
@@ -191,7 +191,7 @@ pub fn recover_identity(
     disk: &RealDisk,
 ) -> Result<Option<NodeIdentity>, NodeError> {
     let found = Store::identity(disk).map_err(NodeError::Open)?;
-    let staging = disk.path().join(STAGING);
+    let staging = disk.path().join(STAGING_FOLDER);
     if found.is_none() && settings.join.is_empty() && staging.exists() {
         return Err(NodeError::Start(io::Error::other(format!(
             "a restore has not finished; repeat it, or delete {} to start without data",

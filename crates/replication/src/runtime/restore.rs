@@ -9,7 +9,7 @@ use crate::runtime::recovery::{expected_store_identity, initial_configuration};
 use crate::runtime::{Settings, Sink, random};
 
 /// The subfolder of a restore that has not finished.
-pub(super) const STAGING: &str = "restoring";
+pub(super) const STAGING_FOLDER: &str = "restoring";
 
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
@@ -37,7 +37,7 @@ pub fn create_folder(
     let write_failed = |error: DiskError| RestoreError::Write(error.to_string());
 
     // Write to a subfolder first: a node started on a partial restore would start with no data.
-    let staging = data.path().join(STAGING);
+    let staging = data.path().join(STAGING_FOLDER);
     let was_interrupted =
         staging.exists() && Store::identity(&data).map_err(RestoreError::Open)?.is_none();
     for name in data.list().map_err(write_failed)? {

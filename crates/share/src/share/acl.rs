@@ -7,8 +7,8 @@ use rustix::buffer::spare_capacity;
 use rustix::fs::{XattrFlags, lgetxattr, lremovexattr, lsetxattr};
 use rustix::io::Errno;
 
-const ACCESS: &str = "system.posix_acl_access";
-const DEFAULT: &str = "system.posix_acl_default";
+const ACCESS_ATTRIBUTE: &str = "system.posix_acl_access";
+const DEFAULT_ATTRIBUTE: &str = "system.posix_acl_default";
 const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
 /// A list is empty if the path has none.
@@ -20,19 +20,19 @@ pub(super) struct Acls {
 
 impl Acls {
     pub(super) fn of(path: &Path) -> io::Result<Self> {
-        Ok(Self { access: read(path, ACCESS)?, default: read(path, DEFAULT)? })
+        Ok(Self { access: read(path, ACCESS_ATTRIBUTE)?, default: read(path, DEFAULT_ATTRIBUTE)? })
     }
 
     /// Returns the lists of something that is created in `folder`.
     pub(super) fn of_child(folder: &Path) -> io::Result<Self> {
-        let default = read(folder, DEFAULT)?;
+        let default = read(folder, DEFAULT_ATTRIBUTE)?;
         Ok(Self { access: default.clone(), default })
     }
 
     /// A list includes the mode, so this changes that too.
     pub(super) fn apply(&self, path: &Path) -> io::Result<()> {
-        write(path, ACCESS, &self.access)?;
-        if path.is_dir() { write(path, DEFAULT, &self.default) } else { Ok(()) }
+        write(path, ACCESS_ATTRIBUTE, &self.access)?;
+        if path.is_dir() { write(path, DEFAULT_ATTRIBUTE, &self.default) } else { Ok(()) }
     }
 }
 

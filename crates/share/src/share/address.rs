@@ -11,7 +11,7 @@ use super::Share;
 
 /// Maximum number of addresses of one peer.
 pub(super) const ADDRESSES_MAX: usize = 8;
-const BACKLOG: u32 = 1024;
+const LISTEN_BACKLOG: u32 = 1024;
 
 /// Where others may reach a listener.
 pub(super) enum Addresses {
@@ -44,8 +44,8 @@ impl Addresses {
 
 pub(super) async fn bind(share: &Share) -> Result<(TcpListener, Addresses), Error> {
     let first_server = share.client.url().and_then(|url| Some(&*url.hosts().first()?.name));
-    let towards_engine = route_to(first_server).await;
-    let advertised = share.advertise.as_deref().map(split).transpose()?;
+    let towards_engine = own_address_towards(first_server).await;
+    let advertised = share.advertise.as_deref().map(split_host_and_port).transpose()?;
 
     let (listener, local) = match (share.listen, advertised) {
         (Some(address), _) => listen(address),
@@ -66,7 +66,7 @@ pub(super) async fn bind(share: &Share) -> Result<(TcpListener, Addresses), Erro
 
 /// Returns the same settings without a fixed port.
 pub(super) fn with_free_port(share: &Share) -> Result<Share, Error> {
-    let advertised = share.advertise.as_deref().map(split).transpose()?;
+    let advertised = share.advertise.as_deref().map(split_host_and_port).transpose()?;
     Ok(Share {
         listen: share.listen.map(|address| SocketAddr::new(address.ip(), 0)),
         advertise: advertised.map(|(host, _)| host.to_owned()),
@@ -89,7 +89,7 @@ fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Error> {
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;
         let local = socket.local_addr()?;
-        io::Result::Ok((socket.listen(BACKLOG)?, local))
+        io::Result::Ok((socket.listen(LISTEN_BACKLOG)?, local))
     };
 
     open().map_err(|error| {
@@ -101,14 +101,14 @@ fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Error> {
 
 /// Returns `None` unless other machines can know the engine as `host`. They can if that is this
 /// machine's name, which Debian resolves to 127.0.1.1.
-async fn route_to(host: Option<&str>) -> Option<IpAddr> {
+async fn own_address_towards(host: Option<&str>) -> Option<IpAddr> {
     let host = host?.to_ascii_lowercase();
     let own = lookup_host((&*host, 1)).await.ok()?.find_map(route::own_address)?.to_canonical();
     let is_machine_name = host.parse::<IpAddr>().is_err() && !host.contains("localhost");
     (is_machine_name || !own.is_loopback()).then_some(own)
 }
 
-fn split(text: &str) -> Result<(&str, Option<u16>), Error> {
+fn split_host_and_port(text: &str) -> Result<(&str, Option<u16>), Error> {
     let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
         Some((host, port)) => (host, Some(port.parse().unwrap_or(0))),
         None => (text, None),
@@ -129,7 +129,11 @@ fn split(text: &str) -> Result<(&str, Option<u16>), Error> {
 
 #[test]
 fn only_an_address_that_others_can_dial_is_advertised() {
-    assert_eq!(split("[::1]").ok(), Some(("[::1]", None)));
-    assert_eq!(split("node-7:80").ok(), Some(("node-7", Some(80))));
-    assert!(["", "0.0.0.0:1", "a:0", "a:b", "a b", "::1"].iter().all(|it| split(it).is_err()));
+    assert_eq!(split_host_and_port("[::1]").ok(), Some(("[::1]", None)));
+    assert_eq!(split_host_and_port("node-7:80").ok(), Some(("node-7", Some(80))));
+    assert!(
+        ["", "0.0.0.0:1", "a:0", "a:b", "a b", "::1"]
+            .iter()
+            .all(|it| split_host_and_port(it).is_err())
+    );
 }

@@ -16,8 +16,8 @@ use althing_engine_api::{Error, ErrorKind};
 use althing_swarm::{Digest, Kind};
 
 use super::content::Content;
-use super::disk::{find, is_of_other_user};
-use super::files::{BlockingWork, HIDDEN_PREFIX, Root, digest, failed, inner_path};
+use super::disk::{find_path, is_of_other_user};
+use super::files::{BlockingWork, HIDDEN_PREFIX, Root, digest, file_error, inner_path};
 use super::receipt::Receipt;
 use super::staging::Staging;
 use super::tracker::Record;
@@ -67,7 +67,7 @@ impl Destination {
 
         let path = folder.join(name);
         let target = if path.is_symlink() && !is_of_other_user(&path) {
-            path.canonicalize().map_err(|error| failed("follow the link", &path, error))?
+            path.canonicalize().map_err(|error| file_error("follow the link", &path, error))?
         } else {
             path.clone()
         };
@@ -77,28 +77,33 @@ impl Destination {
 
     /// Returns whether this version is in place already. Fails if it may not take the place.
     pub(super) fn has_content(&self, work: &BlockingWork) -> Result<bool, Error> {
-        self.repeat_if_moved(|| match self.inspect(work)? {
-            Occupant::ThisVersion => self.adopt().map(|()| true),
+        self.repeat_if_moved(|| match self.find_occupant(work)? {
+            Occupant::ThisVersion => self.adopt_existing_copy().map(|()| true),
             Occupant::Nothing | Occupant::Replaceable => Ok(false),
         })
     }
 
     /// Puts the verified content in place, if that is still permitted after the transfer. It calls
     /// `before_move` when the slow part is over.
-    pub(super) fn publish(
+    pub(super) fn move_into_place(
         &self,
         staging: &Staging,
         work: &BlockingWork,
         mut before_move: impl FnMut(),
     ) -> Result<(), Error> {
         self.repeat_if_moved(|| {
-            let occupant = self.inspect(work)?;
+            let occupant = self.find_occupant(work)?;
             if occupant == Occupant::ThisVersion {
-                return self.adopt();
+                return self.adopt_existing_copy();
             }
 
             let former = self.receipt().filter(|_| occupant == Occupant::Replaceable);
-            permissions::inherit(&staging.root(), &self.target, &self.content, former.as_ref())?;
+            permissions::inherit_restrictions(
+                &staging.root(),
+                &self.target,
+                &self.content,
+                former.as_ref(),
+            )?;
             staging.sync(&self.content)?;
 
             // After a crash, either version can be in place.
@@ -107,7 +112,7 @@ impl Destination {
             self.write(&both)?;
 
             before_move();
-            staging.publish(occupant == Occupant::Replaceable)?;
+            staging.move_into_place(occupant == Occupant::Replaceable)?;
             // No error may follow, because another attempt would swap the copies back.
             let _ = self.write(&self.new_receipt());
             Ok(())
@@ -130,7 +135,7 @@ impl Destination {
         step()
     }
 
-    fn inspect(&self, work: &BlockingWork) -> Result<Occupant, Error> {
+    fn find_occupant(&self, work: &BlockingWork) -> Result<Occupant, Error> {
         let target = &self.target.0;
         let Ok(found) = target.symlink_metadata() else { return Ok(Occupant::Nothing) };
         if found.is_dir() && target.read_dir().is_ok_and(|mut children| children.next().is_none()) {
@@ -140,7 +145,7 @@ impl Destination {
         let difference = if found.is_symlink() {
             Some(target.clone())
         } else {
-            scan::difference(&self.target, &self.content.manifest, work)?
+            scan::first_difference(&self.target, &self.content.manifest, work)?
         };
         let Some(difference) = difference else { return Ok(Occupant::ThisVersion) };
 
@@ -176,7 +181,7 @@ impl Destination {
         let mut versions = self.former_versions.clone();
 
         let foreign = match receipt {
-            Some(Receipt { found: None, modes, .. }) => self.find(|path, _| {
+            Some(Receipt { found: None, modes, .. }) => self.find_path(|path, _| {
                 !path.strip_prefix(target).is_ok_and(|inner| modes.contains_key(inner))
             })?,
             receipt => {
@@ -203,7 +208,7 @@ impl Destination {
     fn is_one_of(&self, versions: &[Digest], work: &BlockingWork) -> bool {
         let is_listed = |content: &Content| versions.contains(&digest(&content.encoded));
         !versions.is_empty()
-            && scan::content(&self.target, self.content.name(), &Selection::default(), work)
+            && scan::scan_content(&self.target, self.content.name(), &Selection::default(), work)
                 .is_ok_and(|(found, _)| is_listed(&found) || is_listed(&found.with_implied_modes()))
     }
 
@@ -214,7 +219,7 @@ impl Destination {
         }
 
         let has_files = self.content.entries().any(|(entry, _)| entry.kind != Kind::Folder);
-        let lost = self.find(|_, found| found.is_file() && (found.len() > 0 || !has_files))?;
+        let lost = self.find_path(|_, found| found.is_file() && (found.len() > 0 || !has_files))?;
         lost.map_or(Ok(()), |_| {
             Err(refusal(format!(
                 "the share `{}` is empty, and {:?} is not",
@@ -230,18 +235,21 @@ impl Destination {
         let is_mount = |folder: &Path, found: &Metadata| {
             althing_os::disk::is_mount_root(folder) || device != Some(found.dev())
         };
-        self.find(|path, found| found.is_dir() && is_mount(path, found))?.map_or(Ok(()), |mount| {
-            Err(refusal(format!("{mount:?} is a mount point, and cannot be replaced"))
-                .with_hint("unmount it, or choose another folder"))
-        })
+        self.find_path(|path, found| found.is_dir() && is_mount(path, found))?.map_or(
+            Ok(()),
+            |mount| {
+                Err(refusal(format!("{mount:?} is a mount point, and cannot be replaced"))
+                    .with_hint("unmount it, or choose another folder"))
+            },
+        )
     }
 
     /// Takes the copy that is in place, which can differ from this version in its modes.
-    fn adopt(&self) -> Result<(), Error> {
+    fn adopt_existing_copy(&self) -> Result<(), Error> {
         let former = self.receipt();
         let is_written = former.as_ref().is_some_and(|former| former.found.is_none());
         if is_written || self.share.replaces {
-            permissions::narrow(&self.target, &self.content, former.as_ref())?;
+            permissions::apply_source_restrictions(&self.target, &self.content, former.as_ref())?;
         } else if permissions::is_wider(&self.target, &self.content) {
             logging::warn!("{:?} is more open than its source; --replace closes it", self.path);
             return Ok(());
@@ -270,11 +278,17 @@ impl Destination {
     }
 
     fn write(&self, receipt: &Receipt) -> Result<(), Error> {
-        receipt.write(&self.target.0).map_err(|error| failed("write beside", &self.target.0, error))
+        receipt
+            .write(&self.target.0)
+            .map_err(|error| file_error("write beside", &self.target.0, error))
     }
 
-    fn find(&self, is_wanted: impl Fn(&Path, &Metadata) -> bool) -> Result<Option<PathBuf>, Error> {
-        find(&self.target.0, is_wanted).map_err(|error| failed("read", &self.target.0, error))
+    fn find_path(
+        &self,
+        is_wanted: impl Fn(&Path, &Metadata) -> bool,
+    ) -> Result<Option<PathBuf>, Error> {
+        find_path(&self.target.0, is_wanted)
+            .map_err(|error| file_error("read", &self.target.0, error))
     }
 }
 

@@ -102,7 +102,7 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     if !path.symlink_metadata()?.is_dir() {
         return fs::remove_file(path);
     }
-    find(path, |folder, found| {
+    find_path(path, |folder, found| {
         if found.is_dir() && found.mode() & 0o700 != 0o700 {
             let _ = set_mode(folder, 0o700);
         }
@@ -116,7 +116,7 @@ pub(super) fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
 }
 
 /// Returns the first path that `is_wanted`, from `root` down. It follows no link.
-pub(super) fn find(
+pub(super) fn find_path(
     root: &Path,
     mut is_wanted: impl FnMut(&Path, &Metadata) -> bool,
 ) -> io::Result<Option<PathBuf>> {

@@ -13,7 +13,7 @@ use althing_engine_api::{Error, ErrorKind};
 use althing_spawn::blocking;
 use althing_swarm::{Digest, Entry, Layout, Manifest};
 
-use super::peer::{Phase, Report};
+use super::peer::{Phase, SharedProgress};
 use super::tracker::hex;
 
 pub(super) const HIDDEN_PREFIX: &str = ".althing-";
@@ -36,8 +36,8 @@ impl Root {
             let room = &mut data[at..at + part.length];
             let read = File::open(&path).and_then(|file| file.read_exact_at(room, part.offset));
             read.map_err(|error| match error.kind() {
-                io::ErrorKind::UnexpectedEof => changed(&path, ""),
-                _ => failed("read", &path, error),
+                io::ErrorKind::UnexpectedEof => changed_file_error(&path, ""),
+                _ => file_error("read", &path, error),
             })?;
             at += part.length;
         }
@@ -51,7 +51,7 @@ impl Root {
             self.require_size(part.entry)?;
             let file = File::options().write(true).open(&path);
             let written = file.and_then(|file| file.write_all_at(bytes, part.offset));
-            written.map_err(|error| failed("write", &path, error))?;
+            written.map_err(|error| file_error("write", &path, error))?;
             data = &data[part.length..];
         }
         Ok(())
@@ -60,18 +60,18 @@ impl Root {
     /// A file has its size from the start. After a cut, a write would fill it up with zeros.
     pub(super) fn require_size(&self, entry: &Entry) -> Result<(), Error> {
         let path = self.path(entry);
-        let size = path.metadata().map_err(|error| failed("read", &path, error))?.len();
-        if size == entry.size() { Ok(()) } else { Err(changed(&path, "")) }
+        let size = path.metadata().map_err(|error| file_error("read", &path, error))?.len();
+        if size == entry.size() { Ok(()) } else { Err(changed_file_error(&path, "")) }
     }
 
     /// Returns the digest of each piece.
-    pub(super) fn digests(
+    pub(super) fn piece_digests(
         &self,
         layout: &Layout,
         work: &BlockingWork,
     ) -> Result<Vec<Digest>, Error> {
         work.report.begin(Phase::Checking, 0, layout.size());
-        (0..layout.piece_count()).map(|piece| self.digest(layout, piece, work)).collect()
+        (0..layout.piece_count()).map(|piece| self.piece_digest(layout, piece, work)).collect()
     }
 
     pub(super) fn first_wrong_piece(
@@ -81,27 +81,32 @@ impl Root {
     ) -> Result<Option<u32>, Error> {
         work.report.begin(Phase::Checking, 0, manifest.layout.size());
         for (piece, wanted) in (0..).zip(&manifest.digests) {
-            if self.digest(&manifest.layout, piece, work)? != *wanted {
+            if self.piece_digest(&manifest.layout, piece, work)? != *wanted {
                 return Ok(Some(piece));
             }
         }
         Ok(None)
     }
 
-    fn digest(&self, layout: &Layout, piece: u32, work: &BlockingWork) -> Result<Digest, Error> {
-        work.check()?;
+    fn piece_digest(
+        &self,
+        layout: &Layout,
+        piece: u32,
+        work: &BlockingWork,
+    ) -> Result<Digest, Error> {
+        work.check_not_cancelled()?;
         let data = self.read(layout, piece)?;
         work.report.progress.lock().bytes += data.len() as u64;
         Ok(digest(&data))
     }
 
     /// Names the files of a piece that no longer matches its digest.
-    pub(super) fn changed(&self, layout: &Layout, piece: u32) -> Error {
+    pub(super) fn changed_piece_error(&self, layout: &Layout, piece: u32) -> Error {
         let mut parts = layout.parts(piece);
         let path = self.path(parts.next().expect("a piece is not empty").entry);
         match parts.count() {
-            0 => changed(&path, ""),
-            more => changed(&path, &format!(", or one of the {more} files after it,")),
+            0 => changed_file_error(&path, ""),
+            more => changed_file_error(&path, &format!(", or one of the {more} files after it,")),
         }
     }
 }
@@ -122,14 +127,15 @@ pub(super) fn hidden_name(target: &Path) -> String {
 
 /// Long work on a blocking thread.
 pub(super) struct BlockingWork {
-    pub(super) report: Arc<Report>,
+    pub(super) report: Arc<SharedProgress>,
     is_cancelled: Arc<AtomicBool>,
 }
 
 impl BlockingWork {
-    /// Runs `action`, which ends at its next [`BlockingWork::check`] if this call is cancelled.
+    /// Runs `action`. If this call is cancelled, that ends at its next
+    /// [`BlockingWork::check_not_cancelled`].
     pub(super) async fn run<T: Send + 'static>(
-        report: &Arc<Report>,
+        report: &Arc<SharedProgress>,
         action: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> T {
         struct Cancel(Arc<AtomicBool>);
@@ -143,7 +149,7 @@ impl BlockingWork {
         blocking(move || action(&work)).await
     }
 
-    pub(super) fn check(&self) -> Result<(), Error> {
+    pub(super) fn check_not_cancelled(&self) -> Result<(), Error> {
         if self.is_cancelled.load(Ordering::Relaxed) {
             Err(Error::new(ErrorKind::Aborted, "the peer has stopped"))
         } else {
@@ -157,7 +163,7 @@ pub(super) fn digest(bytes: &[u8]) -> Digest {
     digest.as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
-pub(super) fn failed(verb: &str, path: &Path, error: io::Error) -> Error {
+pub(super) fn file_error(verb: &str, path: &Path, error: io::Error) -> Error {
     let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
     let error = Error::new(ErrorKind::Server, format!("cannot {verb} {path:?}")).with_source(error);
     if is_full { error.with_hint(ROOM_HINT) } else { error }
@@ -165,7 +171,7 @@ pub(super) fn failed(verb: &str, path: &Path, error: io::Error) -> Error {
 
 pub(super) const ROOM_HINT: &str = "make room, and fetch again: the stored pieces are kept";
 
-pub(super) fn changed(path: &Path, others: &str) -> Error {
+pub(super) fn changed_file_error(path: &Path, others: &str) -> Error {
     Error::new(ErrorKind::Aborted, format!("{path:?}{others} has changed"))
         .with_hint("start again when nothing writes to it")
 }

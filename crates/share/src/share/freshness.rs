@@ -12,7 +12,7 @@ use super::swarm::Swarm;
 use super::tracker::Role;
 
 /// How long a whole copy waits for the answer. A fetch must also work without its source.
-const GRACE: Duration = Duration::from_secs(3);
+const ANSWER_WAIT: Duration = Duration::from_secs(3);
 /// A source that refuses the connection can still dial back.
 const ATTEMPTS_MAX: u32 = 4;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
@@ -29,12 +29,12 @@ pub(super) async fn ask_during(
     }
 
     let mut transfer = pin!(transfer);
-    let mut asking = pin!(ask(swarm));
+    let mut asking = pin!(ask_source(swarm));
     let answer = tokio::select! {
         answer = &mut asking => transfer.await.map(|()| answer)?,
         ended = &mut transfer => {
             ended?;
-            timeout(GRACE, asking).await.unwrap_or_default()
+            timeout(ANSWER_WAIT, asking).await.unwrap_or_default()
         }
     };
 
@@ -48,7 +48,7 @@ pub(super) async fn ask_during(
     Ok(is_outdated)
 }
 
-async fn ask(swarm: &Swarm) -> Option<Frame> {
+async fn ask_source(swarm: &Swarm) -> Option<Frame> {
     let contacts = swarm.share.contacts(&swarm.record).await.ok()?;
     let source = contacts.iter().rfind(|contact| contact.role == Role::Source)?;
     for _ in 0..ATTEMPTS_MAX {

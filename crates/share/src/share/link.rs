@@ -26,10 +26,10 @@ const SERVER_NAME: &str = "peer.invalid";
 /// The bytes that must leave within the limit of silence.
 const CHUNK_BYTES: usize = 64 << 10;
 /// How much earlier each address of a peer is dialled than its next one.
-const ADDRESS_LEAD: Duration = Duration::from_millis(200);
+const DIAL_STAGGER: Duration = Duration::from_millis(200);
 
 /// The certificate of this peer.
-pub(super) struct Identity {
+pub(super) struct TlsIdentity {
     acceptor: TlsAcceptor,
     pub(super) fingerprint: Digest,
 }
@@ -40,7 +40,7 @@ pub(super) struct Link<S = TlsStream<TcpStream>> {
     silence_max: Duration,
 }
 
-impl Identity {
+impl TlsIdentity {
     pub(super) fn new() -> Self {
         let made = rcgen::generate_simple_self_signed([SERVER_NAME.to_owned()]);
         let rcgen::CertifiedKey { cert, signing_key } = made.expect("the system has randomness");
@@ -58,7 +58,7 @@ impl Identity {
     /// The other side has yet to prove itself.
     pub(super) async fn accept(&self, socket: TcpStream) -> io::Result<Link> {
         socket.set_nodelay(true)?;
-        Ok(Link::new(limited(self.acceptor.accept(socket)).await?.into(), SILENCE_MAX))
+        Ok(Link::new(with_timeout(self.acceptor.accept(socket)).await?.into(), SILENCE_MAX))
     }
 }
 
@@ -68,7 +68,7 @@ impl Link {
         let mut attempts = FuturesUnordered::new();
         for (rank, address) in (0..).zip(addresses) {
             attempts.push(async move {
-                sleep(ADDRESS_LEAD * rank).await;
+                sleep(DIAL_STAGGER * rank).await;
                 (rank, Self::dial_one(address, fingerprint).await)
             });
         }
@@ -86,7 +86,7 @@ impl Link {
     }
 
     async fn dial_one(address: &str, fingerprint: Digest) -> io::Result<Self> {
-        let socket = limited(TcpStream::connect(address)).await?;
+        let socket = with_timeout(TcpStream::connect(address)).await?;
         socket.set_nodelay(true)?;
 
         let config = ClientConfig::builder_with_provider(provider())
@@ -97,7 +97,7 @@ impl Link {
             .with_no_client_auth();
         let name = ServerName::try_from(SERVER_NAME).expect("it is a name");
         let handshake = TlsConnector::from(Arc::new(config)).connect(name, socket);
-        Ok(Self::new(limited(handshake).await?.into(), SILENCE_MAX))
+        Ok(Self::new(with_timeout(handshake).await?.into(), SILENCE_MAX))
     }
 }
 
@@ -126,7 +126,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
     pub(super) async fn receive(&mut self) -> io::Result<Message> {
         match self.receive_frame().await? {
             Frame::Transfer(message) => Ok(message),
-            _ => Err(unexpected()),
+            _ => Err(unexpected_message()),
         }
     }
 
@@ -144,7 +144,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
     ) -> io::Result<Vec<u8>> {
         match self.receive().await? {
             Message::Data(length) => self.read_bytes(length as usize, limit, on_arrival).await,
-            _ => Err(unexpected()),
+            _ => Err(unexpected_message()),
         }
     }
 
@@ -155,7 +155,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
         on_arrival: impl Fn(),
     ) -> io::Result<Vec<u8>> {
         if length > limit {
-            return Err(unexpected());
+            return Err(unexpected_message());
         }
 
         let mut data = vec![0; length];
@@ -174,10 +174,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
     }
 }
 
-pub(super) fn unexpected() -> io::Error {
+pub(super) fn unexpected_message() -> io::Error {
     io::Error::other("the peer does not follow the protocol")
 }
 
-pub(super) async fn limited<T>(call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+pub(super) async fn with_timeout<T>(call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     timeout(SILENCE_MAX, call).await?
 }

@@ -21,16 +21,16 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::files::digest;
-use super::link::{Link, unexpected};
-use super::listing::Listing;
+use super::link::{Link, unexpected_message};
+use super::listing::GroupMembership;
 use super::network::{Admission, Network, Presence};
-use super::tracker::{from_hex, hex, words};
+use super::tracker::{from_hex, hex, split_words};
 use super::{Share, address};
 
 /// Maximum number of guests that the host greets at a time.
-const GREETINGS_MAX: usize = 256;
+const CONCURRENT_HANDSHAKES_MAX: usize = 256;
 /// The pause between two checks that this side is listed.
-const LISTING_PAUSE: Duration = Duration::from_millis(500);
+const MEMBERSHIP_CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// The pause between two probes of a silent connection.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -40,7 +40,7 @@ pub struct Meeting {
     share: Share,
     side: Side,
     /// A guest's task ends with its connection, so that it costs the engine nothing afterwards.
-    running: Option<(JoinSet<()>, mpsc::Receiver<Arrival>)>,
+    running: Option<(JoinSet<()>, mpsc::Receiver<ConnectionResult>)>,
 }
 
 /// The part that a process has in a [`Meeting`].
@@ -55,7 +55,7 @@ pub enum Side {
 /// An authenticated stream. What is written must be flushed.
 pub type Connection = tokio_rustls::TlsStream<TcpStream>;
 
-type Arrival = Result<Connection, Error>;
+type ConnectionResult = Result<Connection, Error>;
 
 /// What one side of a meeting lists in its group.
 struct Participant {
@@ -99,7 +99,11 @@ impl Meeting {
 }
 
 /// Returns a guest's connection. Those of a host go to `arrivals`.
-async fn take_part(share: &Share, side: Side, arrivals: &mpsc::Sender<Arrival>) -> Arrival {
+async fn take_part(
+    share: &Share,
+    side: Side,
+    arrivals: &mpsc::Sender<ConnectionResult>,
+) -> ConnectionResult {
     let group = share.client.group(&format!("{}/meeting", share.key()?));
     // A permanent fault, such as an engine without groups, shows here.
     drop(group.watch()?);
@@ -118,7 +122,7 @@ async fn take_part(share: &Share, side: Side, arrivals: &mpsc::Sender<Arrival>) 
         proof: digest(&secret),
     };
 
-    let listing = Listing::new(share, group.clone());
+    let listing = GroupMembership::new(share, group.clone());
     let (incoming, links) = mpsc::channel(1);
     let incoming = own.is_host.then_some(incoming);
     let admission = Admission::ListedSecret(|payload| Some(Participant::parse(payload)?.proof));
@@ -132,22 +136,22 @@ async fn take_part(share: &Share, side: Side, arrivals: &mpsc::Sender<Arrival>) 
     }
 }
 
-async fn stay_listed(mut listing: Listing, own: &Participant) -> Infallible {
+async fn stay_listed(mut listing: GroupMembership, own: &Participant) -> Infallible {
     let mut is_failing = false;
     loop {
-        let error = listing.set(Some(own.payload())).await.err();
+        let error = listing.set_payload(Some(own.payload())).await.err();
         if let Some(error) = error.as_ref().filter(|_| !is_failing) {
             logging::warn!("cannot list this machine's address: {error}");
         }
         is_failing = error.is_some();
-        sleep(LISTING_PAUSE).await;
+        sleep(MEMBERSHIP_CHECK_PAUSE).await;
     }
 }
 
 /// Both sides may have dialled. Only the link that the guest accepts becomes a connection.
 async fn accept_guests(
     mut links: mpsc::Receiver<Link>,
-    arrivals: &mpsc::Sender<Arrival>,
+    arrivals: &mpsc::Sender<ConnectionResult>,
 ) -> Infallible {
     let greet = |mut link: Link| async move {
         if matches!(link.receive().await, Ok(Message::Accept))
@@ -156,7 +160,9 @@ async fn accept_guests(
             let _ = arrivals.send(Ok(into_connection(link))).await;
         }
     };
-    poll_fn(|context| links.poll_recv(context)).for_each_concurrent(GREETINGS_MAX, greet).await;
+    poll_fn(|context| links.poll_recv(context))
+        .for_each_concurrent(CONCURRENT_HANDSHAKES_MAX, greet)
+        .await;
     std::future::pending().await
 }
 
@@ -194,7 +200,7 @@ async fn connect_to_host(
     link.send(&Message::Accept).await?;
     match link.receive().await? {
         Message::Accept => Ok(into_connection(link)),
-        _ => Err(unexpected()),
+        _ => Err(unexpected_message()),
     }
 }
 
@@ -212,7 +218,7 @@ impl Participant {
     }
 
     fn parse(payload: &[u8]) -> Option<Self> {
-        let [side @ ("host" | "guest"), address, fingerprint, proof] = words(payload)? else {
+        let [side @ ("host" | "guest"), address, fingerprint, proof] = split_words(payload)? else {
             return None;
         };
         Some(Self {

@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 
 use super::Share;
 use super::content::Content;
-use super::files::{BlockingWork, Root, failed};
+use super::files::{BlockingWork, Root, file_error};
 use super::scan::{self, EXCLUDE_HINT, Stamp};
 use super::selection::{Selection, warn_of_outer_paths};
 
@@ -33,7 +33,7 @@ impl Original {
         let selection = Selection::new(&share.excluded, share.follows_links)?;
         warn_of_outer_paths(&share.excluded, path);
 
-        let unreadable = |error| failed("read", path, error);
+        let unreadable = |error| file_error("read", path, error);
         let root = Root(path.canonicalize().map_err(unreadable)?);
         let named = Root(std::path::absolute(path).map_err(unreadable)?);
         let nameless = || Error::new(ErrorKind::Input, "the root folder cannot be shared");
@@ -44,7 +44,7 @@ impl Original {
             _ => error,
         };
         let (content, stamps) =
-            scan::content(&root, name.as_bytes(), &selection, work).map_err(advise)?;
+            scan::scan_content(&root, name.as_bytes(), &selection, work).map_err(advise)?;
         let content =
             Arc::new(if share.has_modes { content } else { content.with_implied_modes() });
 

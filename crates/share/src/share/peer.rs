@@ -15,13 +15,13 @@ use tokio::time::{Instant, sleep};
 use super::stream::Sender;
 
 /// How long a peer must be unneeded before it leaves. Others change their neighbours meanwhile.
-const QUIET_TIME: Duration = Duration::from_millis(500);
+const UNNEEDED_TIME_BEFORE_LEAVING: Duration = Duration::from_millis(500);
 
 /// This process's part in a share. Dropping it stops the peer.
 #[derive(Debug)]
 #[must_use = "dropping a peer stops it"]
 pub struct Peer {
-    report: Arc<Report>,
+    report: Arc<SharedProgress>,
     task: JoinHandle<()>,
 }
 
@@ -80,7 +80,7 @@ pub enum Phase {
 
 /// What the background task tells its handle.
 #[derive(Debug, Default)]
-pub(super) struct Report {
+pub(super) struct SharedProgress {
     pub(super) progress: Mutex<Progress>,
     /// Whether a peer pulls from this one, or may have to because no source is left.
     pub(super) is_needed: Mutex<bool>,
@@ -90,11 +90,11 @@ pub(super) struct Report {
 }
 
 impl Peer {
-    pub(super) fn spawn<F>(run: impl FnOnce(Arc<Report>) -> F) -> Self
+    pub(super) fn spawn<F>(run: impl FnOnce(Arc<SharedProgress>) -> F) -> Self
     where
         F: Future<Output = Result<Infallible, Error>> + Send + 'static,
     {
-        let report = Arc::<Report>::default();
+        let report = Arc::<SharedProgress>::default();
         let run = run(report.clone());
         let error = report.error.clone();
         let task = althing_spawn::task(async move { drop(error.send_replace(run.await.err())) });
@@ -115,14 +115,14 @@ impl Peer {
     pub async fn complete(&self) -> Result<Complete, Error> {
         tokio::select! {
             biased;
-            complete = first(&self.report.complete) => Ok(complete),
+            complete = wait_for_value(&self.report.complete) => Ok(complete),
             error = self.failed() => Err(error),
         }
     }
 
     /// Waits until the peer has stopped by itself, for example because its files have changed.
     pub async fn failed(&self) -> Error {
-        first(&self.report.error).await
+        wait_for_value(&self.report.error).await
     }
 
     /// Returns the content of a source that has read its files, to send it through a stream.
@@ -135,8 +135,8 @@ impl Peer {
     #[compile_once]
     pub async fn unneeded(&self) {
         let mut needed_at = Instant::now();
-        while needed_at.elapsed() < QUIET_TIME && !self.task.is_finished() {
-            sleep(QUIET_TIME / 10).await;
+        while needed_at.elapsed() < UNNEEDED_TIME_BEFORE_LEAVING && !self.task.is_finished() {
+            sleep(UNNEEDED_TIME_BEFORE_LEAVING / 10).await;
             if *self.report.is_needed.lock() {
                 needed_at = Instant::now();
             }
@@ -150,14 +150,14 @@ impl Drop for Peer {
     }
 }
 
-impl Report {
+impl SharedProgress {
     pub(super) fn begin(&self, phase: Phase, bytes: u64, total: u64) {
         let mut progress = self.progress.lock();
         (progress.phase, progress.bytes, progress.total) = (phase, bytes, total);
     }
 }
 
-async fn first<T: Clone>(value: &watch::Sender<Option<T>>) -> T {
+async fn wait_for_value<T: Clone>(value: &watch::Sender<Option<T>>) -> T {
     let found =
         value.subscribe().wait_for(Option::is_some).await.ok().and_then(|value| value.clone());
     found.expect("the sender outlives this call")

@@ -11,15 +11,15 @@ use althing_swarm::{Entry, Kind};
 use super::acl::Acls;
 use super::content::Content;
 use super::disk::{is_of_other_user, set_mode};
-use super::files::{Root, failed, inner_path};
+use super::files::{Root, file_error, inner_path};
 use super::receipt::Receipt;
 
 const GROUP_AND_OTHERS: u32 = 0o077;
-const SET_GROUP: u32 = 0o2000;
-const STICKY: u32 = 0o1000;
+const SETGID_BIT: u32 = 0o2000;
+const STICKY_BIT: u32 = 0o1000;
 
 /// Closes in the `staged` copy what the receiver has closed in the one at `target`.
-pub(super) fn inherit(
+pub(super) fn inherit_restrictions(
     staged: &Root,
     target: &Root,
     content: &Content,
@@ -30,7 +30,7 @@ pub(super) fn inherit(
         let mut allowed = source_mode;
         let path = staged.path(entry);
         let former_path = target.path(entry);
-        let unkept = |error| failed("keep the permissions of", &former_path, error);
+        let unkept = |error| file_error("keep the permissions of", &former_path, error);
 
         match former_path.symlink_metadata().ok().filter(|former| !former.is_symlink()) {
             Some(former) => {
@@ -53,19 +53,19 @@ pub(super) fn inherit(
             }
             None => {}
         }
-        restrict(&path, entry, allowed)?;
+        restrict_mode(&path, entry, allowed)?;
     }
     Ok(())
 }
 
 /// Closes in a copy what the source has closed since the receipt.
-pub(super) fn narrow(
+pub(super) fn apply_source_restrictions(
     copy: &Root,
     content: &Content,
     receipt: Option<&Receipt>,
 ) -> Result<(), Error> {
     content.files_and_folders().try_for_each(|(entry, mode)| {
-        restrict(&copy.path(entry), entry, mode | !former_mode(receipt, entry))
+        restrict_mode(&copy.path(entry), entry, mode | !former_mode(receipt, entry))
     })
 }
 
@@ -107,7 +107,7 @@ fn take_from_folder(path: &Path) -> io::Result<u32> {
     let created = path.metadata()?;
     Acls::of_child(folder_path)?.apply(path)?;
     let mode = created.mode() & path.metadata()?.mode();
-    if folder.mode() & SET_GROUP == 0 { Ok(mode) } else { take_group(path, &folder, mode) }
+    if folder.mode() & SETGID_BIT == 0 { Ok(mode) } else { take_group(path, &folder, mode) }
 }
 
 /// Gives `path` this `mode`, with the group of `model`. Returns the bits that it may have.
@@ -116,8 +116,8 @@ fn take_group(path: &Path, model: &Metadata, mode: u32) -> io::Result<u32> {
     let has_group = found.gid() == model.gid() || chown(path, None, Some(model.gid())).is_ok();
 
     let special = match found.is_dir() && model.is_dir() {
-        true if has_group => model.mode() & (STICKY | SET_GROUP),
-        true => model.mode() & STICKY,
+        true if has_group => model.mode() & (STICKY_BIT | SETGID_BIT),
+        true => model.mode() & STICKY_BIT,
         false => 0,
     };
     let mode = (mode & 0o777) | special;
@@ -136,15 +136,15 @@ fn needed_bits(entry: &Entry) -> u32 {
     if entry.kind == Kind::Folder { 0o700 } else { 0o400 }
 }
 
-fn restrict(path: &Path, entry: &Entry, allowed: u32) -> Result<(), Error> {
-    let mode = path.metadata().map_err(|error| failed("read", path, error))?.mode();
+fn restrict_mode(path: &Path, entry: &Entry, allowed: u32) -> Result<(), Error> {
+    let mode = path.metadata().map_err(|error| file_error("read", path, error))?.mode();
     let surplus = mode & 0o777 & !(allowed | needed_bits(entry));
     if surplus == 0 {
         return Ok(());
     }
 
     match set_mode(path, mode & !surplus) {
-        Err(error) if surplus & 0o044 != 0 => Err(failed("restrict the mode of", path, error)),
+        Err(error) if surplus & 0o044 != 0 => Err(file_error("restrict the mode of", path, error)),
         // Some disks, such as those with FAT, have one mode for all files.
         _ => Ok(()),
     }

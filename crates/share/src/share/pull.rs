@@ -17,44 +17,44 @@ use tokio::time::sleep;
 use super::Share;
 use super::content::Content;
 use super::files::digest;
-use super::link::{Link, unexpected};
+use super::link::{Link, unexpected_message};
 use super::network::Network;
-use super::serve::Fault;
+use super::serve::ConnectionEnd;
 use super::swarm::{Swarm, now};
 use super::tracker::{Contact, Record, hex, parse_digest};
 
 /// The pause while there is no peer to ask.
-const IDLE_PAUSE: Duration = Duration::from_millis(50);
+const NO_PEER_PAUSE: Duration = Duration::from_millis(50);
 /// The pause between two searches for a share that has no peer.
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);
 /// The number of peers that one search asks for the manifest.
-const ASKED_MAX: usize = 3;
+const ASKED_PEERS_MAX: usize = 3;
 
 /// When something last arrived, and why a peer last failed.
-struct Activity(Mutex<(Duration, Option<String>)>);
+struct LastProgress(Mutex<(Duration, Option<String>)>);
 
-/// Waits until the name has a peer.
-pub(super) async fn manifest(
+/// Waits until the name has a peer, and fetches the manifest from it.
+pub(super) async fn wait_for_manifest(
     share: &Share,
     network: &Network,
     listener: &TcpListener,
 ) -> Result<(Record, Content), Error> {
     let wanted = share.digest.as_deref().map(parse_digest).transpose()?;
-    let activity = Activity::new();
+    let activity = LastProgress::new();
     loop {
-        let current = share.record().await?;
+        let current = share.read_record().await?;
         if let Some(record) =
             current.filter(|record| wanted.is_none_or(|wanted| wanted == record.digest))
         {
             let presence = record.presence(share, network);
             let found = tokio::select! {
-                found = search(share, network, &record, &activity) => found?,
+                found = search_manifest(share, network, &record, &activity) => found?,
                 never = presence.run(listener) => match never {},
             };
             if let Some(content) = found {
                 return Ok((record, content));
             }
-        } else if activity.is_over(share) {
+        } else if activity.has_timed_out(share) {
             return Err(match current {
                 Some(record) => other_version(share, &record),
                 None => activity.error(format!("there is no share `{}`", share.name)),
@@ -65,27 +65,27 @@ pub(super) async fn manifest(
 }
 
 /// Returns `None` if the name gets new content while this one has no peer.
-async fn search(
+async fn search_manifest(
     share: &Share,
     network: &Network,
     record: &Record,
-    activity: &Activity,
+    activity: &LastProgress,
 ) -> Result<Option<Content>, Error> {
     loop {
         let mut contacts = share.contacts(record).await?;
         contacts.shuffle(&mut rand::rng());
-        for contact in contacts.iter().take(ASKED_MAX) {
+        for contact in contacts.iter().take(ASKED_PEERS_MAX) {
             match ask_manifest(network, contact, record).await {
                 Ok(encoded) => return decode(encoded, &share.name).map(Some),
-                Err(error) => activity.fail(contact, &error),
+                Err(error) => activity.note_failure(contact, &error),
             }
         }
 
-        if activity.is_over(share) {
+        if activity.has_timed_out(share) {
             return Err(activity.error(format!("no peer serves the share `{}`", share.name)));
         }
         sleep(SEARCH_PAUSE).await;
-        if share.record().await?.is_none_or(|current| current.secret != record.secret) {
+        if share.read_record().await?.is_none_or(|current| current.secret != record.secret) {
             return Ok(None);
         }
     }
@@ -99,7 +99,7 @@ async fn ask_manifest(
     let mut link = network.connect(&contact.address, contact.fingerprint, &record.secret).await?;
     link.send(&Message::AskManifest).await?;
     let encoded = link.receive_data(Manifest::BYTES_MAX, || {}).await?;
-    if digest(&encoded) == record.digest { Ok(encoded) } else { Err(unexpected()) }
+    if digest(&encoded) == record.digest { Ok(encoded) } else { Err(unexpected_message()) }
 }
 
 fn other_version(share: &Share, record: &Record) -> Error {
@@ -115,8 +115,8 @@ fn decode(encoded: Vec<u8>, name: &str) -> Result<Content, Error> {
 }
 
 /// Returns when all pieces are stored.
-pub(super) async fn pieces(swarm: &Arc<Swarm>) -> Result<(), Error> {
-    let activity = Arc::new(Activity::new());
+pub(super) async fn pull_all_pieces(swarm: &Arc<Swarm>) -> Result<(), Error> {
+    let activity = Arc::new(LastProgress::new());
     let mut lanes = JoinSet::new();
     for lane in 0..LANES {
         lanes.spawn_boxed(run_lane(swarm.clone(), lane, activity.clone()));
@@ -130,11 +130,11 @@ pub(super) async fn pieces(swarm: &Arc<Swarm>) -> Result<(), Error> {
         }
         // This process was paused, which says nothing of its peers.
         if clock::since(before) > SILENCE_MAX / 2 {
-            activity.advance();
+            activity.note_progress();
         }
 
         let missing = swarm.state.lock().pieces.first_missing();
-        if let Some(piece) = missing.filter(|_| activity.is_over(&swarm.share)) {
+        if let Some(piece) = missing.filter(|_| activity.has_timed_out(&swarm.share)) {
             let part =
                 swarm.content.manifest.layout.parts(piece).next().expect("a piece is not empty");
             let path = String::from_utf8_lossy(&part.entry.path);
@@ -143,7 +143,11 @@ pub(super) async fn pieces(swarm: &Arc<Swarm>) -> Result<(), Error> {
     }
 }
 
-async fn run_lane(swarm: Arc<Swarm>, lane: usize, activity: Arc<Activity>) -> Result<(), Error> {
+async fn run_lane(
+    swarm: Arc<Swarm>,
+    lane: usize,
+    activity: Arc<LastProgress>,
+) -> Result<(), Error> {
     let mut link: Option<(u64, Link)> = None;
     loop {
         let contact = {
@@ -156,7 +160,7 @@ async fn run_lane(swarm: Arc<Swarm>, lane: usize, activity: Arc<Activity>) -> Re
 
         let kept = link.take().filter(|(id, _)| Some(*id) == contact.as_ref().map(Contact::id));
         let Some(contact) = contact else {
-            sleep(IDLE_PAUSE).await;
+            sleep(NO_PEER_PAUSE).await;
             continue;
         };
 
@@ -173,9 +177,9 @@ async fn run_lane(swarm: Arc<Swarm>, lane: usize, activity: Arc<Activity>) -> Re
         let trouble = match pull.await {
             Ok(None) => continue,
             Ok(Some(trouble)) => trouble,
-            Err(Fault::OfFiles(error)) => return Err(error),
-            Err(Fault::OfPeer(error)) => {
-                activity.fail(&contact, &error);
+            Err(ConnectionEnd::OfFiles(error)) => return Err(error),
+            Err(ConnectionEnd::OfPeer(error)) => {
+                activity.note_failure(&contact, &error);
                 Trouble::Unreachable
             }
         };
@@ -183,7 +187,7 @@ async fn run_lane(swarm: Arc<Swarm>, lane: usize, activity: Arc<Activity>) -> Re
         let is_new = swarm.state.lock().neighbours.report(contact.id(), trouble, now());
         if trouble == Trouble::Corrupt && is_new {
             logging::warn!("{} has sent a wrong piece, and is not asked again", contact.address);
-            activity.fail(&contact, &io::Error::other("it has sent a wrong piece"));
+            activity.note_failure(&contact, &io::Error::other("it has sent a wrong piece"));
         }
     }
 }
@@ -191,14 +195,14 @@ async fn run_lane(swarm: Arc<Swarm>, lane: usize, activity: Arc<Activity>) -> Re
 async fn pull_piece(
     swarm: &Arc<Swarm>,
     link: &mut Link,
-    activity: &Activity,
-) -> Result<Option<Trouble>, Fault> {
+    activity: &LastProgress,
+) -> Result<Option<Trouble>, ConnectionEnd> {
     let known = swarm.state.lock().pieces.known().clone();
     link.send(&Message::Want(known)).await?;
     let piece = match link.receive().await? {
         Message::Offer(piece) => piece,
         Message::Nothing => return Ok(Some(Trouble::Empty)),
-        _ => return Err(unexpected().into()),
+        _ => return Err(unexpected_message().into()),
     };
 
     if !swarm.state.lock().pieces.accept(piece) {
@@ -208,9 +212,11 @@ async fn pull_piece(
     let length = swarm.content.manifest.layout.piece_length(piece);
     let receive = async {
         link.send(&Message::Accept).await?;
-        let data = link.receive_data(length, || activity.advance()).await?;
+        let data = link.receive_data(length, || activity.note_progress()).await?;
         let swarm = swarm.clone();
-        Ok::<_, Fault>(blocking(move || store(&swarm, piece, &data)).await?)
+        Ok::<_, ConnectionEnd>(
+            blocking(move || verify_and_store_piece(&swarm, piece, &data)).await?,
+        )
     };
     let is_stored = receive.await;
     swarm.state.lock().pieces.abandon(piece);
@@ -224,7 +230,7 @@ async fn pull_piece(
 }
 
 /// Returns `false`, and writes nothing, if `data` is not that piece.
-fn store(swarm: &Swarm, piece: u32, data: &[u8]) -> Result<bool, Error> {
+fn verify_and_store_piece(swarm: &Swarm, piece: u32, data: &[u8]) -> Result<bool, Error> {
     let layout = &swarm.content.manifest.layout;
     if !swarm.content.has_piece(piece, data) {
         return Ok(false);
@@ -241,16 +247,16 @@ fn store(swarm: &Swarm, piece: u32, data: &[u8]) -> Result<bool, Error> {
     Ok(true)
 }
 
-impl Activity {
+impl LastProgress {
     fn new() -> Self {
         Self(Mutex::new((clock::now(), None)))
     }
 
-    fn advance(&self) {
+    fn note_progress(&self) {
         self.0.lock().0 = clock::now();
     }
 
-    fn fail(&self, contact: &Contact, error: &io::Error) {
+    fn note_failure(&self, contact: &Contact, error: &io::Error) {
         let cause = match error.kind() {
             io::ErrorKind::UnexpectedEof => "it has closed the connection".to_owned(),
             _ => error.to_string(),
@@ -258,7 +264,7 @@ impl Activity {
         self.0.lock().1 = Some(format!("the peer at {} failed last: {cause}", contact.address));
     }
 
-    fn is_over(&self, share: &Share) -> bool {
+    fn has_timed_out(&self, share: &Share) -> bool {
         clock::since(self.0.lock().0) >= share.wait
     }
 

@@ -14,7 +14,7 @@ use althing_swarm::{Digest, Layout, Manifest};
 use super::disk::is_of_other_user;
 use super::files::hidden_name;
 
-const FORMAT: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 
 pub(super) struct Receipt {
     /// The name of the share, without a version.
@@ -40,11 +40,11 @@ impl Receipt {
         }
 
         let bytes = fs::read(path).ok()?;
-        Self::decode(&mut Reader::new(bytes.strip_prefix(&[FORMAT])?)).ok()
+        Self::decode(&mut Reader::new(bytes.strip_prefix(&[FORMAT_VERSION])?)).ok()
     }
 
     pub(super) fn write(&self, target: &Path) -> io::Result<()> {
-        let mut bytes = vec![FORMAT];
+        let mut bytes = vec![FORMAT_VERSION];
         self.encode(&mut Writer(&mut bytes));
 
         let path = path_for(target);

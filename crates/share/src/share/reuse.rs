@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use althing_engine_api::Error;
 use althing_swarm::{Layout, Manifest, Part};
 
-use super::disk::find;
+use super::disk::find_path;
 use super::files::{BlockingWork, Root, digest};
 use super::peer::Phase;
 
 /// Returns the pieces that hold only zeros, as new files do.
-pub(super) fn zeros(manifest: &Manifest) -> impl Iterator<Item = u32> {
+pub(super) fn zero_pieces(manifest: &Manifest) -> impl Iterator<Item = u32> {
     let mut digests = BTreeMap::new();
     (0..manifest.layout.piece_count()).filter(move |piece| {
         let length = manifest.layout.piece_length(*piece);
@@ -27,7 +27,7 @@ pub(super) fn zeros(manifest: &Manifest) -> impl Iterator<Item = u32> {
 }
 
 /// Writes the pieces that `similar` has to `root`, and adds them to the sorted list `stored`.
-pub(super) fn copy(
+pub(super) fn copy_matching_pieces(
     similar: &Path,
     root: &Root,
     manifest: &Manifest,
@@ -44,8 +44,8 @@ pub(super) fn copy(
     let older = OlderFiles::list(similar, work);
     work.report.begin(Phase::Checking, 0, layout.size());
     for piece in missing {
-        work.check()?;
-        let mut guesses = older.guesses(layout, piece);
+        work.check_not_cancelled()?;
+        let mut guesses = older.candidate_offsets(layout, piece);
         if let Some(data) = guesses.find(|data| digest(data) == digests[piece as usize]) {
             root.write(layout, piece, &data)?;
             stored.push(piece);
@@ -67,18 +67,18 @@ struct OlderFiles {
 impl OlderFiles {
     fn list(root: &Path, work: &BlockingWork) -> Self {
         let mut sizes = BTreeMap::new();
-        let _ = find(root, |path, found| {
+        let _ = find_path(root, |path, found| {
             if found.is_file() {
                 sizes.insert(path.to_owned(), found.len());
             }
-            sizes.len() >= Layout::ENTRIES_MAX || work.check().is_err()
+            sizes.len() >= Layout::ENTRIES_MAX || work.check_not_cancelled().is_err()
         });
         let by_size = sizes.iter().map(|(path, size)| (*size, path.clone())).collect();
         Self { root: Root(root.to_owned()), sizes, by_size }
     }
 
     /// Bytes before an edit keep their distance to the file's start, and those after it to its end.
-    fn guesses(&self, layout: &Layout, piece: u32) -> impl Iterator<Item = Vec<u8>> {
+    fn candidate_offsets(&self, layout: &Layout, piece: u32) -> impl Iterator<Item = Vec<u8>> {
         let places = |from_end| {
             layout.parts(piece).map(|part| self.locate(&part, from_end)).collect::<Option<Vec<_>>>()
         };

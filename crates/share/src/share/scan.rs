@@ -9,7 +9,7 @@ use althing_engine_api::{Error, ErrorKind};
 use althing_swarm::{Entry, Kind, Layout, Manifest, Modes};
 
 use super::content::Content;
-use super::files::{BlockingWork, Root, changed, failed, inner_path};
+use super::files::{BlockingWork, Root, changed_file_error, file_error, inner_path};
 use super::selection::Selection;
 
 pub(super) const EXCLUDE_HINT: &str = "leave it out with --exclude";
@@ -18,27 +18,27 @@ pub(super) const EXCLUDE_HINT: &str = "leave it out with --exclude";
 pub(super) type Stamp = (u64, i64, i64, u64);
 
 /// Fails if a file changes meanwhile, because its pieces would mix two versions.
-pub(super) fn content(
+pub(super) fn scan_content(
     root: &Root,
     name: &[u8],
     selection: &Selection,
     work: &BlockingWork,
 ) -> Result<(Content, Vec<Stamp>), Error> {
     let (layout, stamps, modes) = list(root, name, selection, work)?;
-    let digests = root.digests(&layout, work)?;
+    let digests = root.piece_digests(&layout, work)?;
 
     for (entry, before) in layout.entries().iter().zip(&stamps) {
         let path = root.path(entry);
         let is_same = || fs::metadata(&path).is_ok_and(|metadata| stamp(&metadata) == *before);
         if matches!(entry.kind, Kind::File { .. }) && !is_same() {
-            return Err(changed(&path, ""));
+            return Err(changed_file_error(&path, ""));
         }
     }
     Ok((Content::new(Manifest { layout, digests }, modes), stamps))
 }
 
 /// Returns the first path at which `root` differs from a manifest.
-pub(super) fn difference(
+pub(super) fn first_difference(
     root: &Root,
     manifest: &Manifest,
     work: &BlockingWork,
@@ -82,7 +82,7 @@ pub(super) fn list(
     let mut unread = vec![name.to_vec()];
 
     while let Some(path) = unread.pop().filter(|_| entries.len() <= Layout::ENTRIES_MAX) {
-        work.check()?;
+        work.check_not_cancelled()?;
         let mut entry = Entry { path, kind: Kind::Folder, is_private: false };
         let path = root.path(&entry);
         let inner = inner_path(&entry);
@@ -91,7 +91,7 @@ pub(super) fn list(
         }
 
         let depth = inner.components().count();
-        let unreadable = |error| failed("read", &path, error);
+        let unreadable = |error| file_error("read", &path, error);
         let follows = entries.is_empty() || selection.follows_links();
         let read = if follows { fs::metadata } else { fs::symlink_metadata };
         let metadata = read(&path).map_err(unreadable)?;
@@ -121,7 +121,7 @@ pub(super) fn list(
             }
             unread[first..].sort_unstable_by(|a, b| b.cmp(a));
         } else {
-            return Err(special(&path));
+            return Err(special_file_error(&path));
         }
 
         entries.push(entry);
@@ -142,7 +142,7 @@ pub(super) fn list(
     Ok((layout, stamps, modes))
 }
 
-fn special(path: &Path) -> Error {
+fn special_file_error(path: &Path) -> Error {
     Error::new(ErrorKind::Input, format!("{path:?} is a pipe, a socket or a device"))
         .with_hint("a share has only files, folders and links; leave it out with --exclude")
 }

@@ -13,16 +13,16 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::frame::Frame;
-use super::link::{Link, unexpected};
+use super::link::{Link, unexpected_message};
 use super::swarm::Swarm;
 
 /// Maximum number of connections. Further ones wait.
 const CONNECTIONS_MAX: usize = 256;
 /// Maximum number of pieces in memory.
-const BUFFERS_MAX: usize = 16;
+const BUFFERED_PIECES_MAX: usize = 16;
 
 /// Why a connection ends.
-pub(super) enum Fault {
+pub(super) enum ConnectionEnd {
     OfPeer(io::Error),
     /// It ends this peer.
     OfFiles(Error),
@@ -31,22 +31,26 @@ pub(super) enum Fault {
 /// Returns when a file of this peer is damaged.
 pub(super) async fn accept(swarm: &Arc<Swarm>, mut links: mpsc::Receiver<Link>) -> Error {
     let mut connections = JoinSet::new();
-    let buffers = Arc::new(Semaphore::new(BUFFERS_MAX));
+    let buffers = Arc::new(Semaphore::new(BUFFERED_PIECES_MAX));
     loop {
         tokio::select! {
             Some(link) = links.recv(), if connections.len() < CONNECTIONS_MAX => {
-                connections.spawn_boxed(answer(swarm.clone(), link, buffers.clone()));
+                connections.spawn_boxed(answer_requests(swarm.clone(), link, buffers.clone()));
             }
             Some(ended) = connections.join_next() => match ended {
-                Ok(Fault::OfFiles(error)) => return error,
-                Ok(Fault::OfPeer(error)) => logging::debug!(%error, "a receiver has left"),
+                Ok(ConnectionEnd::OfFiles(error)) => return error,
+                Ok(ConnectionEnd::OfPeer(error)) => logging::debug!(%error, "a receiver has left"),
                 Err(error) => logging::error!(%error, "a connection has failed"),
             },
         }
     }
 }
 
-async fn answer(swarm: Arc<Swarm>, mut link: Link, buffers: Arc<Semaphore>) -> Fault {
+async fn answer_requests(
+    swarm: Arc<Swarm>,
+    mut link: Link,
+    buffers: Arc<Semaphore>,
+) -> ConnectionEnd {
     swarm.receivers.fetch_add(1, Ordering::Relaxed);
     let mut last_sent = None;
 
@@ -65,7 +69,7 @@ async fn answer_once(
     link: &mut Link,
     buffers: &Semaphore,
     last_sent: &mut Option<u32>,
-) -> Result<(), Fault> {
+) -> Result<(), ConnectionEnd> {
     match (link.receive_frame().await?, last_sent.take()) {
         (Frame::Transfer(Message::AskManifest), _) => {
             link.send_data(&swarm.content.encoded).await?;
@@ -77,10 +81,10 @@ async fn answer_once(
             Ok(link.send_frame(&Frame::Changed(has_changed(swarm).await)).await?)
         }
         (Frame::Transfer(Message::Want(known)), _) => {
-            let Ok(piece) = timeout(OFFER_WAIT, choose(swarm, &known)).await else {
+            let Ok(piece) = timeout(OFFER_WAIT, choose_piece(swarm, &known)).await else {
                 return Ok(link.send(&Message::Nothing).await?);
             };
-            let is_sent = offer(swarm, link, buffers, piece).await;
+            let is_sent = offer_piece(swarm, link, buffers, piece).await;
             match is_sent {
                 Ok(true) => *last_sent = Some(piece),
                 _ => swarm.state.lock().pieces.withdraw(piece),
@@ -90,11 +94,13 @@ async fn answer_once(
         // The receiver checks every piece, so this peer need not until then.
         (Frame::Transfer(Message::Damaged), Some(piece)) => {
             if swarm.content.has_piece(piece, &read(swarm, piece).await?) {
-                return Err(unexpected().into());
+                return Err(unexpected_message().into());
             }
-            Err(swarm.with_root(|root| root.changed(&swarm.content.manifest.layout, piece)).into())
+            Err(swarm
+                .with_root(|root| root.changed_piece_error(&swarm.content.manifest.layout, piece))
+                .into())
         }
-        _ => Err(unexpected().into()),
+        _ => Err(unexpected_message().into()),
     }
 }
 
@@ -103,7 +109,7 @@ async fn has_changed(swarm: &Swarm) -> bool {
     original.has_changed().await
 }
 
-async fn choose(swarm: &Swarm, known: &PieceSet) -> u32 {
+async fn choose_piece(swarm: &Swarm, known: &PieceSet) -> u32 {
     loop {
         let stored = swarm.stored.notified();
         let offer = swarm.state.lock().pieces.offer(known);
@@ -115,17 +121,17 @@ async fn choose(swarm: &Swarm, known: &PieceSet) -> u32 {
 }
 
 /// Returns whether the receiver has taken the piece.
-async fn offer(
+async fn offer_piece(
     swarm: &Arc<Swarm>,
     link: &mut Link,
     buffers: &Semaphore,
     piece: u32,
-) -> Result<bool, Fault> {
+) -> Result<bool, ConnectionEnd> {
     link.send(&Message::Offer(piece)).await?;
     match link.receive().await? {
         Message::Accept => {}
         Message::Decline => return Ok(false),
-        _ => return Err(unexpected().into()),
+        _ => return Err(unexpected_message().into()),
     }
 
     let _buffer = buffers.acquire().await;
@@ -140,13 +146,13 @@ async fn read(swarm: &Arc<Swarm>, piece: u32) -> Result<Vec<u8>, Error> {
     blocking(move || swarm.with_root(|root| root.read(&swarm.content.manifest.layout, piece))).await
 }
 
-impl From<io::Error> for Fault {
+impl From<io::Error> for ConnectionEnd {
     fn from(error: io::Error) -> Self {
         Self::OfPeer(error)
     }
 }
 
-impl From<Error> for Fault {
+impl From<Error> for ConnectionEnd {
     fn from(error: Error) -> Self {
         Self::OfFiles(error)
     }

@@ -25,15 +25,15 @@ use rustix::io::Errno;
 
 use super::content::Content;
 use super::disk::{HEARTBEAT_FILE, Heartbeat, discard, lock_scope, remove};
-use super::files::{BlockingWork, ROOM_HINT, Root, changed, failed, hidden_name};
+use super::files::{BlockingWork, ROOM_HINT, Root, changed_file_error, file_error, hidden_name};
 use super::reuse;
 
 /// Above this number of entries, one sync of the file system is faster than one for each.
-const SYNCS_MAX: usize = 100;
+const SINGLE_SYNCS_MAX: usize = 100;
 /// A fetch of another machine counts as stopped after this time without a heartbeat.
-const SILENCE_MAX: Duration = Duration::from_secs(120);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How a file system says that it has only the plain rename.
-const UNSUPPORTED: [Errno; 3] = [Errno::INVAL, Errno::NOSYS, Errno::NOTSUP];
+const RENAME_FLAGS_UNSUPPORTED: [Errno; 3] = [Errno::INVAL, Errno::NOSYS, Errno::NOTSUP];
 
 pub(super) struct Staging {
     folder: PathBuf,
@@ -47,7 +47,7 @@ impl Staging {
     /// Fails if another fetch on this machine has the same `target`.
     pub(super) fn open(target: &Path) -> Result<Self, Error> {
         let parent = target.parent().expect("a target has a name");
-        let unwritable = |error| failed("write to", parent, error);
+        let unwritable = |error| file_error("write to", parent, error);
         let busy = || {
             Error::new(ErrorKind::Busy, format!("another process is fetching {target:?}"))
                 .with_hint("wait until it has ended, or choose another folder")
@@ -65,7 +65,7 @@ impl Staging {
         };
         let lock = File::open(&folder).map_err(gone)?;
         lock.try_lock().map_err(|error| match error {
-            fs::TryLockError::Error(error) => failed("lock", &folder, error),
+            fs::TryLockError::Error(error) => file_error("lock", &folder, error),
             fs::TryLockError::WouldBlock => busy(),
         })?;
 
@@ -100,18 +100,21 @@ impl Staging {
         let Manifest { layout, digests } = &content.manifest;
         let mark = self.folder.join("digest");
         let parent = self.folder.with_file_name(".");
-        let stopped = self.heartbeat.abandoned(&parent, &hidden_name(&self.target), SILENCE_MAX);
+        let stopped =
+            self.heartbeat.abandoned(&parent, &hidden_name(&self.target), HEARTBEAT_TIMEOUT);
 
-        let is_same =
-            [&self.folder].into_iter().chain(&stopped).any(|folder| self.take_over(folder, digest));
+        let is_same = [&self.folder]
+            .into_iter()
+            .chain(&stopped)
+            .any(|folder| self.take_over_stopped_fetch(folder, digest));
         stopped.iter().for_each(|folder| discard(folder));
 
         // A power loss or another process can have taken, cut or extended files.
         let is_usable = is_same && self.require_sizes(layout).is_ok();
-        let found = is_usable.then(|| self.root().digests(layout, work).ok()).flatten();
-        work.check()?;
+        let found = is_usable.then(|| self.root().piece_digests(layout, work).ok()).flatten();
+        work.check_not_cancelled()?;
         if found.is_none() {
-            self.clear().map_err(|error| failed("clear", &self.folder, error))?;
+            self.clear().map_err(|error| file_error("clear", &self.folder, error))?;
         }
 
         let mut stored: Vec<u32> = match &found {
@@ -119,25 +122,25 @@ impl Staging {
                 let is_stored = |piece: &u32| found[*piece as usize] == digests[*piece as usize];
                 (0..layout.piece_count()).filter(is_stored).collect()
             }
-            None => reuse::zeros(&content.manifest).collect(),
+            None => reuse::zero_pieces(&content.manifest).collect(),
         };
 
         let stored_bytes: usize = stored.iter().map(|piece| layout.piece_length(*piece)).sum();
         self.require_room(layout.size() - stored_bytes as u64)?;
 
         for (entry, mode) in content.entries() {
-            work.check()?;
+            work.check_not_cancelled()?;
             let path = self.root().path(entry);
             match create(entry, mode, &path) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists && found.is_some() => {}
-                created => created.map_err(|error| failed("create", &path, error))?,
+                created => created.map_err(|error| file_error("create", &path, error))?,
             }
         }
 
-        fs::write(&mark, digest).map_err(|error| failed("write", &mark, error))?;
+        fs::write(&mark, digest).map_err(|error| file_error("write", &mark, error))?;
 
         for copy in [&self.target].into_iter().chain(similar) {
-            reuse::copy(copy, &self.root(), &content.manifest, &mut stored, work)?;
+            reuse::copy_matching_pieces(copy, &self.root(), &content.manifest, &mut stored, work)?;
         }
         Ok(stored)
     }
@@ -147,7 +150,7 @@ impl Staging {
         let Manifest { layout, .. } = &content.manifest;
         let root = self.root();
         if let Some(piece) = root.first_wrong_piece(&content.manifest, work)? {
-            return Err(root.changed(layout, piece));
+            return Err(root.changed_piece_error(layout, piece));
         }
 
         layout.entries().iter().try_for_each(|entry| {
@@ -159,29 +162,29 @@ impl Staging {
                     path.read_link().is_ok_and(|to| to == OsStr::from_bytes(target))
                 }
             });
-            if is_intact { Ok(()) } else { Err(changed(&path, "")) }
+            if is_intact { Ok(()) } else { Err(changed_file_error(&path, "")) }
         })
     }
 
     /// Makes the content durable.
     pub(super) fn sync(&self, content: &Content) -> Result<(), Error> {
-        if content.manifest.layout.entries().len() > SYNCS_MAX
+        if content.manifest.layout.entries().len() > SINGLE_SYNCS_MAX
             && let Some(synced) = althing_os::disk::sync_file_system(&self.lock)
         {
-            return synced.map_err(|error| failed("write", &self.folder, error));
+            return synced.map_err(|error| file_error("write", &self.folder, error));
         }
         content.files_and_folders().try_for_each(|(entry, _)| sync(&self.root().path(entry)))
     }
 
     /// Moves the content into its place. Unless it `replaces`, it fails if that place is taken.
-    pub(super) fn publish(&self, replaces: bool) -> Result<(), Error> {
+    pub(super) fn move_into_place(&self, replaces: bool) -> Result<(), Error> {
         let moved = match (replaces, self.content.is_dir()) {
             (true, is_folder) if is_folder || self.target.is_dir() => self.exchange(),
             // A folder is renamed over nothing but an empty one.
             (true, _) | (false, true) => fs::rename(&self.content, &self.target),
             (false, false) => self.add_file(),
         };
-        moved.map_err(|error| failed("replace", &self.target, error))
+        moved.map_err(|error| file_error("replace", &self.target, error))
     }
 
     /// Makes the rename durable, and removes what it has replaced.
@@ -195,7 +198,7 @@ impl Staging {
     fn add_file(&self) -> io::Result<()> {
         let _ = fs::remove_dir(&self.target);
         match renameat_with(CWD, &self.content, CWD, &self.target, RenameFlags::NOREPLACE) {
-            Err(error) if UNSUPPORTED.contains(&error) => {}
+            Err(error) if RENAME_FLAGS_UNSUPPORTED.contains(&error) => {}
             moved => return Ok(moved?),
         }
         match fs::hard_link(&self.content, &self.target) {
@@ -208,7 +211,7 @@ impl Staging {
         // From here on, a crash can leave the former copy under the name of the content.
         let _ = fs::remove_file(self.folder.join("digest"));
         match renameat_with(CWD, &self.content, CWD, &self.target, RenameFlags::EXCHANGE) {
-            Err(error) if UNSUPPORTED.contains(&error) || error == Errno::XDEV => {}
+            Err(error) if RENAME_FLAGS_UNSUPPORTED.contains(&error) || error == Errno::XDEV => {}
             exchanged => return Ok(exchanged?),
         }
 
@@ -223,7 +226,7 @@ impl Staging {
     }
 
     /// Takes the content of a stopped fetch, if it has this `digest`.
-    fn take_over(&self, folder: &Path, digest: &Digest) -> bool {
+    fn take_over_stopped_fetch(&self, folder: &Path, digest: &Digest) -> bool {
         let mut children = folder.read_dir().into_iter().flatten().flatten();
         fs::read(folder.join("digest")).is_ok_and(|found| found == digest)
             && children.any(|child| {
@@ -276,5 +279,7 @@ fn create(entry: &Entry, mode: u32, path: &Path) -> io::Result<()> {
 }
 
 fn sync(path: &Path) -> Result<(), Error> {
-    File::open(path).and_then(|file| file.sync_all()).map_err(|error| failed("write", path, error))
+    File::open(path)
+        .and_then(|file| file.sync_all())
+        .map_err(|error| file_error("write", path, error))
 }

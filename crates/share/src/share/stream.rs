@@ -26,12 +26,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
 use super::content::Content;
-use super::files::{BlockingWork, Root, digest, failed};
-use super::link::{Link, unexpected};
-use super::peer::Report;
+use super::files::{BlockingWork, Root, digest, file_error};
+use super::link::{Link, unexpected_message};
+use super::peer::SharedProgress;
 use super::scan;
 use super::selection::Selection;
-use super::serve::Fault;
+use super::serve::ConnectionEnd;
 use super::staging::Staging;
 use super::tracker::{hex, parse_digest};
 
@@ -60,7 +60,7 @@ pub async fn serve(
     loop {
         let wanted = match link.receive().await {
             Ok(Message::Hello(digest)) => digest,
-            Ok(_) => return Err(unexpected()),
+            Ok(_) => return Err(unexpected_message()),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
             Err(error) => return Err(error),
         };
@@ -73,7 +73,7 @@ pub async fn serve(
 }
 
 impl Sender {
-    pub(super) fn new(content: Arc<Content>, root: Root, report: &Report) -> Self {
+    pub(super) fn new(content: Arc<Content>, root: Root, report: &SharedProgress) -> Self {
         let digest = digest(&content.encoded);
         Self { content, digest, root, failure: report.error.clone(), is_copied: Arc::default() }
     }
@@ -86,8 +86,8 @@ impl Sender {
     pub async fn of_path(path: PathBuf, selection: Selection) -> Result<Self, Error> {
         let report = Arc::default();
         let read = move |work: &BlockingWork| {
-            let root = Root(path.canonicalize().map_err(|error| failed("read", &path, error))?);
-            let (content, _) = scan::content(&root, b"files", &selection, work)?;
+            let root = Root(path.canonicalize().map_err(|error| file_error("read", &path, error))?);
+            let (content, _) = scan::scan_content(&root, b"files", &selection, work)?;
             Ok::<_, Error>((content.with_implied_modes(), root))
         };
 
@@ -107,7 +107,7 @@ impl Sender {
 
     async fn send(&self, link: &mut Link<impl AsyncRead + AsyncWrite + Unpin>) -> io::Result<()> {
         link.send_data(&self.content.encoded).await?;
-        let Message::Want(known) = link.receive().await? else { return Err(unexpected()) };
+        let Message::Want(known) = link.receive().await? else { return Err(unexpected_message()) };
 
         for piece in
             (0..self.content.manifest.layout.piece_count()).filter(|piece| !known.contains(*piece))
@@ -126,7 +126,7 @@ impl Sender {
             }
         }
 
-        let Message::Accept = link.receive().await? else { return Err(unexpected()) };
+        let Message::Accept = link.receive().await? else { return Err(unexpected_message()) };
         self.is_copied.store(true, Ordering::Relaxed);
         Ok(())
     }
@@ -137,7 +137,7 @@ impl Sender {
         if self.content.has_piece(piece, &data) {
             Ok(data)
         } else {
-            Err(self.root.changed(layout, piece))
+            Err(self.root.changed_piece_error(layout, piece))
         }
     }
 }
@@ -161,8 +161,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Receiver<S> {
     ) -> Result<(), Error> {
         let wanted = parse_digest(digest)?;
         self.transfer(wanted, Root(target), similar).await.map_err(|fault| match fault {
-            Fault::OfFiles(error) => error,
-            Fault::OfPeer(error) => {
+            ConnectionEnd::OfFiles(error) => error,
+            ConnectionEnd::OfPeer(error) => {
                 Error::new(ErrorKind::Unreachable, "the transfer has broken off").with_source(error)
             }
         })
@@ -173,11 +173,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Receiver<S> {
         wanted: Digest,
         target: Root,
         similar: Vec<PathBuf>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), ConnectionEnd> {
         self.0.send(&Message::Hello(wanted)).await?;
         let encoded = self.0.receive_data(Manifest::BYTES_MAX, || {}).await?;
         if digest(&encoded) != wanted {
-            return Err(unexpected().into());
+            return Err(unexpected_message().into());
         }
 
         let content = Arc::new(Content::decode(encoded).map_err(io::Error::other)?);
@@ -186,7 +186,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Receiver<S> {
 
         let version = content.clone();
         let prepare = move |work: &BlockingWork| {
-            if matches!(scan::difference(&target, &version.manifest, work), Ok(None)) {
+            if matches!(scan::first_difference(&target, &version.manifest, work), Ok(None)) {
                 return Ok(((0..count).collect(), None));
             }
             let staging = Staging::open(&target.0)?;
@@ -205,7 +205,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Receiver<S> {
             let finish = move |work: &BlockingWork| {
                 staging.verify(&content, work)?;
                 staging.sync(&content)?;
-                staging.publish(replaces)?;
+                staging.move_into_place(replaces)?;
                 staging.close()
             };
             BlockingWork::run(&Arc::default(), finish).await?;
@@ -218,13 +218,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Receiver<S> {
         content: Arc<Content>,
         root: Root,
         piece: u32,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), ConnectionEnd> {
         match self.0.receive().await? {
             Message::Offer(offered) if offered == piece => {}
             Message::Damaged => {
                 return Err(Error::new(ErrorKind::Aborted, "the source has changed").into());
             }
-            _ => return Err(unexpected().into()),
+            _ => return Err(unexpected_message().into()),
         }
 
         let data = self.0.receive_data(content.manifest.layout.piece_length(piece), || {}).await?;
@@ -232,7 +232,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Receiver<S> {
             if content.has_piece(piece, &data) {
                 Ok(root.write(&content.manifest.layout, piece, &data)?)
             } else {
-                Err(unexpected().into())
+                Err(unexpected_message().into())
             }
         })
         .await

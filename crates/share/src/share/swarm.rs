@@ -17,10 +17,10 @@ use super::content::Content;
 use super::destination::Destination;
 use super::files::{BlockingWork, Root, digest};
 use super::link::Link;
-use super::listing::Listing;
+use super::listing::GroupMembership;
 use super::network::{Network, Presence};
 use super::original::Original;
-use super::peer::{Complete, Phase, Report};
+use super::peer::{Complete, Phase, SharedProgress};
 use super::staging::Staging;
 use super::stream::Sender;
 use super::tracker::{Contact, Record, Role, hex};
@@ -41,7 +41,7 @@ pub(super) struct Swarm {
     pub(super) stored: Notify,
     /// The number of connections on which others pull.
     pub(super) receivers: AtomicUsize,
-    pub(super) report: Arc<Report>,
+    pub(super) report: Arc<SharedProgress>,
 }
 
 pub(super) struct State {
@@ -52,7 +52,7 @@ pub(super) struct State {
 }
 
 /// What a peer has when it starts.
-struct Start {
+struct InitialContent {
     record: Record,
     content: Arc<Content>,
     root: Root,
@@ -63,7 +63,7 @@ struct Start {
 pub(super) async fn serve(
     mut share: Share,
     path: PathBuf,
-    report: Arc<Report>,
+    report: Arc<SharedProgress>,
 ) -> Result<Infallible, Error> {
     share.key()?;
     let (network, listener) = Network::bind(&share).await?;
@@ -81,9 +81,9 @@ pub(super) async fn serve(
     }
     let _ = report.sender.set(Sender::new(content.clone(), root.clone(), &report));
 
-    let record = share.publish(digest).await?;
+    let record = share.publish_digest(digest).await?;
     let stored = (0..content.manifest.layout.piece_count()).collect();
-    let start = Start { record, content, root, stored, role: Role::Source };
+    let start = InitialContent { record, content, root, stored, role: Role::Source };
     let original = (!share.is_versioned).then(|| Arc::new(original));
     Swarm::new(share, start, original, network, report).run(listener, None).await
 }
@@ -91,7 +91,7 @@ pub(super) async fn serve(
 pub(super) async fn fetch(
     share: Share,
     folder: PathBuf,
-    report: Arc<Report>,
+    report: Arc<SharedProgress>,
 ) -> Result<Infallible, Error> {
     if let Some(name) =
         share.local_name.as_deref().filter(|name| Path::new(name).file_name() != Some(name))
@@ -101,7 +101,7 @@ pub(super) async fn fetch(
     }
 
     let (network, listener) = Network::bind(&share).await?;
-    let (record, content) = pull::manifest(&share, &network, &listener).await?;
+    let (record, content) = pull::wait_for_manifest(&share, &network, &listener).await?;
     let content = Arc::new(content);
     let former = if share.replaces { share.former_versions().await? } else { Vec::new() };
 
@@ -113,11 +113,15 @@ pub(super) async fn fetch(
         if destination.has_content(work)? {
             let stored = (0..content.manifest.layout.piece_count()).collect();
             let root = Root(destination.path);
-            return Ok((Start { record, content, root, stored, role: Role::Complete }, None));
+            return Ok((
+                InitialContent { record, content, root, stored, role: Role::Complete },
+                None,
+            ));
         }
         let staging = Staging::open(&destination.target.0)?;
         let stored = staging.prepare(&content, &record.digest, &similar, work)?;
-        let start = Start { record, content, root: staging.root(), stored, role: Role::Fetching };
+        let start =
+            InitialContent { record, content, root: staging.root(), stored, role: Role::Fetching };
         Ok::<_, Error>((start, Some((staging, destination))))
     };
 
@@ -128,12 +132,12 @@ pub(super) async fn fetch(
 impl Swarm {
     fn new(
         share: Share,
-        start: Start,
+        start: InitialContent,
         original: Option<Arc<Original>>,
         network: Network,
-        report: Arc<Report>,
+        report: Arc<SharedProgress>,
     ) -> Arc<Self> {
-        let Start { record, content, root, stored, role } = start;
+        let InitialContent { record, content, root, stored, role } = start;
         let address = network.address.clone();
         let layout = &content.manifest.layout;
         report.progress.lock().address = Some(address.clone());
@@ -170,8 +174,8 @@ impl Swarm {
         staging: Option<(Staging, Destination)>,
     ) -> Result<Infallible, Error> {
         let own = self.state.lock().own.clone();
-        let mut listing = Listing::new(&self.share, self.share.group(&self.record));
-        listing.set(Some(own.payload())).await?;
+        let mut listing = GroupMembership::new(&self.share, self.share.peer_group(&self.record));
+        listing.set_payload(Some(own.payload())).await?;
 
         let (incoming, links) = mpsc::channel(1);
         let presence = self.record.presence(&self.share, &self.network);
@@ -179,7 +183,7 @@ impl Swarm {
 
         let transfer = async {
             if let Some((staging, destination)) = staging {
-                pull::pieces(&self).await?;
+                pull::pull_all_pieces(&self).await?;
                 let swarm = self.clone();
                 // The last check has a report of its own, so that the progress does not go back.
                 BlockingWork::run(&Arc::default(), move |work| {
@@ -216,7 +220,7 @@ impl Swarm {
 
         let stop_reads = || self.root.write().unwrap_or_else(PoisonError::into_inner);
         let mut root = None;
-        destination.publish(&staging, work, || _ = root.get_or_insert_with(stop_reads))?;
+        destination.move_into_place(&staging, work, || _ = root.get_or_insert_with(stop_reads))?;
         *root.unwrap_or_else(stop_reads) = Root(destination.path.clone());
 
         self.state.lock().own.role = Role::Complete;
@@ -249,7 +253,7 @@ impl Swarm {
         action(&self.root.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    async fn stay_listed(&self, mut listing: Listing) -> Infallible {
+    async fn stay_listed(&self, mut listing: GroupMembership) -> Infallible {
         let mut polls = self.network.members.subscribe();
         let mut is_failing = false;
         let mut is_newest = self.state.lock().own.role == Role::Source;
@@ -257,8 +261,8 @@ impl Swarm {
         loop {
             let payload = self.state.lock().own.payload();
             let refresh = async {
-                listing.set(Some(payload)).await?;
-                if is_newest && !self.share.restore(&self.record).await? {
+                listing.set_payload(Some(payload)).await?;
+                if is_newest && !self.share.restore_lost_record(&self.record).await? {
                     logging::warn!(
                         "`{}` has newer content; only fetches that have started get this one",
                         self.share.name

@@ -13,12 +13,12 @@ use super::Share;
 use super::network::{Admission, Network, Presence};
 
 /// The start of the name of each share's key and groups.
-const PREFIX: &str = "althing/shares/";
+const KEY_PREFIX: &str = "althing/shares/";
 /// The start of the key with a share's former digests, by which a receiver knows an old copy.
-const FORMER_PREFIX: &str = "althing/shared/";
-const FORMER_MAX: usize = 32;
+const FORMER_DIGESTS_PREFIX: &str = "althing/shared/";
+const FORMER_DIGESTS_MAX: usize = 32;
 /// The version of the key, the members' payloads, the manifest and the messages.
-const VERSION: &str = "1";
+const PROTOCOL_VERSION: &str = "1";
 
 /// What the engine knows of a share, without its secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub struct Status {
 pub async fn list(client: &Client, page: &Page) -> Result<Vec<Status>, Error> {
     let kv = client.kv();
     let mut shares = Vec::new();
-    for (name, _) in kv.list_names(PREFIX, page).await? {
+    for (name, _) in kv.list_names(KEY_PREFIX, page).await? {
         let share = Share::new(client, &name);
         let Some(entry) = kv.get(&share.key()?).await? else { continue };
         let mut status = Status { name, content: None, peers: Vec::new() };
@@ -85,7 +85,7 @@ const ROLES: [(Role, &str); 3] =
     [(Role::Source, "source"), (Role::Fetching, "fetching"), (Role::Complete, "complete")];
 
 impl Share {
-    pub(super) async fn record(&self) -> Result<Option<Record>, Error> {
+    pub(super) async fn read_record(&self) -> Result<Option<Record>, Error> {
         let Some(entry) = self.client.kv().get(&self.key()?).await? else { return Ok(None) };
         Record::parse(&entry.value).map(Some).ok_or_else(|| {
             let message = format!("the share `{}` is of another version of Althing", self.name);
@@ -94,7 +94,7 @@ impl Share {
     }
 
     /// Makes the name stand for `digest`. The same content keeps its secret, and so its peers.
-    pub(super) async fn publish(&self, digest: Digest) -> Result<Record, Error> {
+    pub(super) async fn publish_digest(&self, digest: Digest) -> Result<Record, Error> {
         let kv = self.client.kv();
         let key = self.key()?;
         loop {
@@ -106,7 +106,8 @@ impl Share {
 
             if let Some(former) = former {
                 let digests = [former.digest].into_iter().chain(self.former_versions().await?);
-                let words = Vec::from_iter(digests.take(FORMER_MAX).map(|digest| hex(&digest)));
+                let words =
+                    Vec::from_iter(digests.take(FORMER_DIGESTS_MAX).map(|digest| hex(&digest)));
                 kv.write(Write::put(self.former_key(), words.join(" "))).await?;
             }
 
@@ -129,7 +130,7 @@ impl Share {
     }
 
     pub(super) fn former_key(&self) -> String {
-        format!("{FORMER_PREFIX}{}", self.name)
+        format!("{FORMER_DIGESTS_PREFIX}{}", self.name)
     }
 
     /// Returns `NAME` for `NAME/DIGEST`.
@@ -140,7 +141,7 @@ impl Share {
 
     /// Writes a source's record again if the engine has lost it. Returns `false` if the name has a
     /// newer one.
-    pub(super) async fn restore(&self, record: &Record) -> Result<bool, Error> {
+    pub(super) async fn restore_lost_record(&self, record: &Record) -> Result<bool, Error> {
         let found = self.client.kv().get(&self.key()?).await?;
         match found.as_ref().map(|entry| Record::parse(&entry.value)) {
             Some(Some(current)) if current.secret == record.secret => Ok(true),
@@ -152,8 +153,10 @@ impl Share {
     /// Returns `false` if the key is no longer as it was `found`.
     async fn write(&self, record: &Record, found: Option<Entry>) -> Result<bool, Error> {
         let Record { digest, secret, time } = record;
-        let write =
-            Write::put(self.key()?, format!("{VERSION} {} {} {time}", hex(digest), hex(secret)));
+        let write = Write::put(
+            self.key()?,
+            format!("{PROTOCOL_VERSION} {} {} {time}", hex(digest), hex(secret)),
+        );
         let write = match found {
             Some(entry) => write.if_revision(entry.revision),
             None => write.if_absent(),
@@ -162,32 +165,32 @@ impl Share {
     }
 
     pub(super) async fn contacts(&self, record: &Record) -> Result<Vec<Contact>, Error> {
-        let members = self.group(record).members().await?;
+        let members = self.peer_group(record).members().await?;
         Ok(members.iter().filter_map(|member| Contact::parse(&member.payload)).collect())
     }
 
     pub(super) fn key(&self) -> Result<String, Error> {
         althing_engine_api::engine::check_name("share", &self.name)?;
-        Ok(format!("{PREFIX}{}", self.name))
+        Ok(format!("{KEY_PREFIX}{}", self.name))
     }
 
     /// Peers with another secret are of no use, even if they have the same content.
-    pub(super) fn group(&self, record: &Record) -> Group {
+    pub(super) fn peer_group(&self, record: &Record) -> Group {
         let swarm = hex(&super::files::digest(&record.secret)[..6]);
-        self.client.group(&format!("{PREFIX}{}/{swarm}", self.name))
+        self.client.group(&format!("{KEY_PREFIX}{}/{swarm}", self.name))
     }
 }
 
 impl Record {
     /// Returns the presence of a peer of this content that serves nobody.
     pub(super) fn presence<'a>(&self, share: &'a Share, network: &'a Network) -> Presence<'a> {
-        let group = share.group(self);
+        let group = share.peer_group(self);
         let admission = Admission::SameSecret;
         Presence { network, share, group, secret: self.secret, admission, incoming: None }
     }
 
     fn parse(value: &[u8]) -> Option<Self> {
-        let [VERSION, digest, secret, time] = words(value)? else { return None };
+        let [PROTOCOL_VERSION, digest, secret, time] = split_words(value)? else { return None };
         Some(Self {
             digest: from_hex(digest)?,
             secret: from_hex(secret)?,
@@ -208,7 +211,7 @@ impl Contact {
     }
 
     pub(super) fn parse(payload: &[u8]) -> Option<Self> {
-        let [role, address, fingerprint] = words(payload)?;
+        let [role, address, fingerprint] = split_words(payload)?;
         let (role, _) = *ROLES.iter().find(|(_, name)| *name == role)?;
         let address =
             Some(address).filter(|text| text.bytes().all(|byte| byte.is_ascii_graphic()))?;
@@ -220,7 +223,7 @@ pub(super) fn peer_id(fingerprint: &Digest) -> u64 {
     u64::from_le_bytes(fingerprint.as_chunks().0[0])
 }
 
-pub(super) fn words<const N: usize>(bytes: &[u8]) -> Option<[&str; N]> {
+pub(super) fn split_words<const N: usize>(bytes: &[u8]) -> Option<[&str; N]> {
     Vec::from_iter(str::from_utf8(bytes).ok()?.split(' ')).try_into().ok()
 }
 

@@ -46,7 +46,7 @@ impl Address {
     }
 
     /// Names the service for a log. Even the path of a URL can be secret.
-    pub(super) fn service(&self) -> String {
+    pub(super) fn service_name(&self) -> String {
         match self {
             Self::Http(url) => url.origin().ascii_serialization(),
             Self::Task { queue, name } => of_task(queue, name),

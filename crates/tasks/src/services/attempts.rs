@@ -10,12 +10,12 @@ use super::address::is_task;
 use super::machines::Call;
 use super::record::{Record, unix_time};
 use super::{FailingCall, Operation, body};
-use crate::tasks::step::{Answer, RESULT_BYTES_MAX};
+use crate::tasks::step::{RESULT_BYTES_MAX, StepAnswer};
 
 /// A call is reported as failing after this many failures, or once it costs this much time.
-const REPORT_AFTER: (u32, Duration) = (4, Duration::from_secs(1));
+const FAILING_CALL_THRESHOLD: (u32, Duration) = (4, Duration::from_secs(1));
 /// Maximum number of failing calls that one status lists.
-const REPORTED_MAX: usize = 64;
+const REPORTED_CALLS_MAX: usize = 64;
 const REASON_BYTES_MAX: usize = 1000;
 /// Maximum size of all results of a saga. A result that no step needs is kept only while all
 /// results are under [`RESULT_BYTES_MAX`].
@@ -36,8 +36,8 @@ pub(super) struct Attempts {
 
 /// What has become of an attempt.
 #[derive(Clone, Debug)]
-pub(super) enum Event {
-    Answered(Answer),
+pub(super) enum AttemptEvent {
+    Answered(StepAnswer),
     /// The task is in its queue.
     Sent,
     /// The time limit has passed.
@@ -70,50 +70,56 @@ impl Record {
 
     /// Applies the event of an attempt that has started in the state `seen`. Returns whether that
     /// changes anything: an answer counts from any attempt, and a failure only from the latest.
-    pub(super) fn apply(&mut self, seen: Attempts, event: Event) -> bool {
+    pub(super) fn apply_event(&mut self, seen: Attempts, event: AttemptEvent) -> bool {
         let call @ (operation, number) = seen.call;
-        if !self.due().contains(&call) {
+        if !self.due_calls().contains(&call) {
             return false;
         }
 
         let timeout = self.branches()[number].timeout(operation);
         let is_latest = self.attempts_at(call) == seen;
-        let is_slow = matches!(event, Event::Overdue { .. });
-        let is_queued = matches!(event, Event::Overdue { is_queued: true });
+        let is_slow = matches!(event, AttemptEvent::Overdue { .. });
+        let is_queued = matches!(event, AttemptEvent::Overdue { is_queued: true });
 
-        if !matches!(event, Event::Answered(Answer::Refused(_))) {
+        if !matches!(event, AttemptEvent::Answered(StepAnswer::Refused(_))) {
             self.note_unanswered(call);
         }
 
         let answer = match event {
-            Event::Answered(Answer::Refused(reason)) if self.awaits_late_request(call) => {
+            AttemptEvent::Answered(StepAnswer::Refused(reason))
+                if self.awaits_late_request(call) =>
+            {
                 Err(format!("it is refused, but an earlier attempt may still arrive: {reason}"))
             }
-            Event::Answered(Answer::Done(result)) => self.keep_result(call, result).map(|()| None),
-            Event::Answered(Answer::Refused(reason)) if self.is_refusable(call) => {
-                Ok(Some(shortened(&reason)))
+            AttemptEvent::Answered(StepAnswer::Done(result)) => {
+                self.keep_result(call, result).map(|()| None)
             }
-            Event::Answered(Answer::Refused(error) | Answer::Failed(error)) => Err(error),
-            Event::Overdue { .. } if is_queued => {
+            AttemptEvent::Answered(StepAnswer::Refused(reason)) if self.is_refusable(call) => {
+                Ok(Some(shorten_reason(&reason)))
+            }
+            AttemptEvent::Answered(StepAnswer::Refused(error) | StepAnswer::Failed(error)) => {
+                Err(error)
+            }
+            AttemptEvent::Overdue { .. } if is_queued => {
                 Err(format!("no worker has finished the task within {timeout:?}"))
             }
-            Event::Overdue { .. } => Err(format!("no answer within {timeout:?}")),
-            Event::Sent if is_latest => {
+            AttemptEvent::Overdue { .. } => Err(format!("no answer within {timeout:?}")),
+            AttemptEvent::Sent if is_latest => {
                 self.set_attempts(Attempts { is_sent: true, ..seen.waiting(timeout) });
                 return true;
             }
-            Event::Sent => return false,
+            AttemptEvent::Sent => return false,
         };
 
         match answer {
             Ok(refusal) => {
                 self.attempts.retain(|attempts| attempts.call != call);
-                self.answer(call, refusal);
+                self.record_answer(call, refusal);
             }
             Err(error) if is_latest => {
                 // With the same number, the queue drops a second message while the first waits.
                 let serial = seen.serial.wrapping_add((!is_queued).into());
-                self.fail(Attempts { serial, ..seen }, shortened(&error), is_slow);
+                self.record_failure(Attempts { serial, ..seen }, shorten_reason(&error), is_slow);
             }
             Err(_) => return false,
         }
@@ -179,7 +185,7 @@ impl Record {
     }
 
     /// Records a failed attempt. After the last one, the saga rolls back.
-    fn fail(&mut self, attempts: Attempts, error: String, is_slow: bool) {
+    fn record_failure(&mut self, attempts: Attempts, error: String, is_slow: bool) {
         let call @ (operation, branch) = attempts.call;
         let failures = attempts.failures.saturating_add(1);
         let rules = &self.branches()[branch];
@@ -193,16 +199,17 @@ impl Record {
             return self.roll_back(reason);
         }
 
-        let is_lasting = is_slow || failures >= REPORT_AFTER.0 || pause >= REPORT_AFTER.1;
+        let is_lasting =
+            is_slow || failures >= FAILING_CALL_THRESHOLD.0 || pause >= FAILING_CALL_THRESHOLD.1;
         if let Some(reported) = self.trouble.iter_mut().find(|failing| failing.call() == call) {
             reported.error = error;
-        } else if is_lasting && self.trouble.len() < REPORTED_MAX {
+        } else if is_lasting && self.trouble.len() < REPORTED_CALLS_MAX {
             self.trouble.push(FailingCall { operation, branch, error });
         }
     }
 }
 
-pub(super) fn shortened(reason: &str) -> String {
+pub(super) fn shorten_reason(reason: &str) -> String {
     let reason = reason.trim();
     reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned()
 }

@@ -13,7 +13,7 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 /// Maximum items in one request. PostgreSQL holds a lock for each.
-const ITEMS_MAX: usize = 128;
+const BATCH_ITEMS_MAX: usize = 128;
 /// The longest wait of an item, which includes the requests before its own.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
@@ -50,18 +50,21 @@ impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
     }
 
     /// Gathers items for this time before each request, for work that no client waits for.
-    pub(super) fn lingering(self, time: Duration) -> Self {
+    pub(super) fn with_linger(self, time: Duration) -> Self {
         Self { linger: Some(time), ..self }
     }
 
-    pub(super) async fn call(&self, item: I, bytes: usize) -> Result<O, Error> {
+    pub(super) async fn submit(&self, item: I, bytes: usize) -> Result<O, Error> {
         let (reply, result) = oneshot::channel();
         {
             let mut state = self.state.lock();
             state.waiting.push_back((item, bytes, reply));
             if state.task.as_ref().is_none_or(AbortHandle::is_finished) {
-                let task =
-                    tokio::spawn(drain(self.request.clone(), self.state.clone(), self.linger));
+                let task = tokio::spawn(send_batches(
+                    self.request.clone(),
+                    self.state.clone(),
+                    self.linger,
+                ));
                 state.task = Some(task.abort_handle());
             }
         }
@@ -73,13 +76,13 @@ impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
     }
 }
 
-async fn drain<I, O>(
+async fn send_batches<I, O>(
     request: Arc<Request<I, O>>,
     state: Arc<Mutex<State<I, O>>>,
     linger: Option<Duration>,
 ) {
     loop {
-        match linger.filter(|_| state.lock().waiting.len() < ITEMS_MAX / 2) {
+        match linger.filter(|_| state.lock().waiting.len() < BATCH_ITEMS_MAX / 2) {
             Some(time) => tokio::time::sleep(time).await,
             // The tasks that are ready add their items first.
             None => tokio::task::yield_now().await,
@@ -103,7 +106,7 @@ impl<I, O> State<I, O> {
         self.task.take_if(|_| self.waiting.is_empty());
 
         let mut bytes = 0;
-        let fitting = self.waiting.iter().take(ITEMS_MAX).take_while(|(_, size, _)| {
+        let fitting = self.waiting.iter().take(BATCH_ITEMS_MAX).take_while(|(_, size, _)| {
             let has_room = bytes < BATCH_BYTES_MAX;
             bytes += size;
             has_room

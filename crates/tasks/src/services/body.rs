@@ -22,11 +22,11 @@ pub(super) fn fields(json: &RawValue) -> Option<Object<'_>> {
     from_str::<Option<Object<'_>>>(json.get()).ok().map(Option::unwrap_or_default)
 }
 
-pub(super) fn rounded(json: &RawValue) -> Value {
+pub(super) fn parse_with_rounding(json: &RawValue) -> Value {
     from_str(json.get()).unwrap_or_default()
 }
 
-pub(super) fn text_of(value: &Value) -> Box<RawValue> {
+pub(super) fn to_raw_json(value: &Value) -> Box<RawValue> {
     to_raw_value(value).expect("a value has a form in JSON")
 }
 

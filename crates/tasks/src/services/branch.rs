@@ -103,14 +103,14 @@ impl Branch {
         self.headers.normalize()?;
         self.body = body::normalize(self.body.get())?;
 
-        match self.fault() {
+        match self.describe_defect() {
             Some(fault) => Err(Error::new(ErrorKind::Input, format!("{name} {fault}"))),
             None => Ok(()),
         }
     }
 
     /// Returns what is wrong with the branch, as the end of a sentence about it.
-    fn fault(&self) -> Option<&'static str> {
+    fn describe_defect(&self) -> Option<&'static str> {
         let is_time = |seconds: f64| (0.001..=Message::DELAY_MAX.as_secs_f64()).contains(&seconds);
         let (first, longest) = self.backoff_seconds.unwrap_or(BACKOFF);
         if !self.timeout_seconds.into_iter().chain([first, longest]).all(is_time) {

@@ -9,13 +9,13 @@ use althing_engine_api::engine::Page;
 use futures_util::future::join_all;
 
 use super::record::is_undecodable;
-use super::store::{ARCHIVE, OPEN};
+use super::store::{ARCHIVE_PREFIX, OPEN_PREFIX};
 use super::{Coordinator, Status};
 
 /// The number of IDs that are listed. The unfinished ones come first.
-const LISTED_MAX: usize = 20_000;
+const LISTED_IDS_MAX: usize = 20_000;
 /// The number of new or changed transactions that one census takes in.
-const READ_MAX: usize = 500;
+const READ_RECORDS_MAX: usize = 500;
 
 /// A summary of each transaction.
 #[non_exhaustive]
@@ -40,13 +40,13 @@ impl<T> Census<T> {
     ) -> Result<Self, Error> {
         let mut listed = BTreeMap::new();
         let mut has_unlisted = false;
-        for root in [OPEN].into_iter().chain(prefix.and(Some(ARCHIVE))) {
+        for root in [OPEN_PREFIX].into_iter().chain(prefix.and(Some(ARCHIVE_PREFIX))) {
             let mut page = Some(Page::new(prefix.unwrap_or_default(), Page::LIMIT_MAX));
-            while let Some(current) = page.take_if(|_| listed.len() < LISTED_MAX) {
+            while let Some(current) = page.take_if(|_| listed.len() < LISTED_IDS_MAX) {
                 let found;
-                (found, page) = coordinator.names_under(&[root], current).await?;
+                (found, page) = coordinator.id_page_under(&[root], current).await?;
                 for (id, revision) in found {
-                    listed.entry(id).or_insert((root == OPEN, revision));
+                    listed.entry(id).or_insert((root == OPEN_PREFIX, revision));
                 }
             }
             has_unlisted |= page.is_some();
@@ -63,11 +63,11 @@ impl<T> Census<T> {
         }
 
         changed.sort_by_key(|(_, is_open, revision)| Reverse((*is_open, *revision)));
-        let has_unread = changed.len() > READ_MAX;
+        let has_unread = changed.len() > READ_RECORDS_MAX;
         // The stuck ones are among the oldest, which a stream of new ones must not crowd out.
         let open = changed.partition_point(|(_, is_open, _)| *is_open);
-        changed[..open].rotate_right(open.min(READ_MAX / 2));
-        changed.truncate(READ_MAX);
+        changed[..open].rotate_right(open.min(READ_RECORDS_MAX / 2));
+        changed.truncate(READ_RECORDS_MAX);
 
         let found = join_all(changed.iter().map(|(id, ..)| coordinator.status(id))).await;
         for ((id, _, revision), status) in changed.into_iter().zip(found) {

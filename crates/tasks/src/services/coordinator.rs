@@ -15,7 +15,7 @@ use super::body::invalid_json;
 use super::branch::Branch;
 use super::post::BatchSender;
 use super::record::{self, Record};
-use super::store::{OPEN, Store};
+use super::store::{OPEN_PREFIX, Store};
 use super::waiting::Waiters;
 use super::{
     Operation, Plan, Reservation, Saga, SentStarts, Status, check_id, id_in_use, unknown_id,
@@ -24,7 +24,7 @@ use crate::tasks::Tasks;
 use crate::tasks::step::new_turn;
 
 /// How long cancelling waits for a saga that this client has sent through an outbox.
-const RELAY_WAIT: Duration = Duration::from_secs(10);
+const CANCEL_WAIT_FOR_RELAY: Duration = Duration::from_secs(10);
 const RELAY_POLL: Duration = Duration::from_millis(20);
 
 /// Accepts sagas and TCC transactions and reports their status. Services are called only while some
@@ -209,13 +209,14 @@ impl Coordinator {
     /// does not exist, or the engine is unreachable.
     #[compile_once]
     pub async fn cancel(&self, id: &str) -> Result<(), Error> {
-        let cancel =
-            |record: &mut Record| self.0.sent.check(id, record).and_then(|()| record.cancel());
+        let cancel = |record: &mut Record| {
+            self.0.sent.check_same_plan(id, record).and_then(|()| record.cancel())
+        };
 
         let start = clock::now();
         while self.update(id, cancel).await?.is_none() {
             self.0.sent.get(id).ok_or_else(|| unknown_id(id))?;
-            if clock::since(start) > RELAY_WAIT {
+            if clock::since(start) > CANCEL_WAIT_FOR_RELAY {
                 return Err(unknown_id(id).with_hint("its start can still be in the outbox"));
             }
             tokio::time::sleep(RELAY_POLL).await;
@@ -238,7 +239,7 @@ impl Coordinator {
     /// The engine is unreachable.
     #[compile_once]
     pub async fn is_running(&self) -> Result<bool, Error> {
-        Ok(!self.0.client.list_members(Kind::Election, OPEN).await?.is_empty())
+        Ok(!self.0.client.list_members(Kind::Election, OPEN_PREFIX).await?.is_empty())
     }
 
     /// Deletes a finished transaction. Returns whether it existed.
@@ -274,7 +275,7 @@ impl Coordinator {
         check_id(id)?;
         self.check_tasks(&record.steps).await?;
 
-        let wake = || self.0.post.wake(id, record.turn.as_deref());
+        let wake = || self.0.post.try_send_turn(id, record.turn.as_deref());
         while !self.0.store.create(id, &record, wake()).await? {
             let Some(found) = self.0.store.load(id).await? else { continue };
             // A client that missed the response retries, so an identical request succeeds.
@@ -302,13 +303,13 @@ impl Coordinator {
                 return Ok(Some(output));
             }
 
-            if stored.record.decision() != before.decision() {
+            if stored.record.certain_outcome() != before.certain_outcome() {
                 stored.record.turn = Some(new_turn());
             }
 
             if self.0.store.save(id, &stored).await?.is_some() {
                 let turn = stored.record.turn.filter(|turn| Some(turn) != before.turn.as_ref());
-                self.0.post.wake(id, turn.as_deref()).await;
+                self.0.post.try_send_turn(id, turn.as_deref()).await;
                 return Ok(Some(output));
             }
         }

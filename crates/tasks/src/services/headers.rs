@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub const TRACE_HEADERS: [&str; 4] = ["traceparent", "tracestate", "baggage", "sentry-trace"];
 
 /// The headers that tell the receiver where the body ends.
-const FRAMING: [&str; 2] = ["content-length", "transfer-encoding"];
+const FRAMING_HEADERS: [&str; 2] = ["content-length", "transfer-encoding"];
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Headers(pub(super) BTreeMap<String, String>);
@@ -32,7 +32,7 @@ impl Headers {
             let Ok(name) = HeaderName::try_from(name) else {
                 return invalid("a header's name is no single word of ASCII".to_owned());
             };
-            if name.as_str().starts_with("althing-") || FRAMING.contains(&name.as_str()) {
+            if name.as_str().starts_with("althing-") || FRAMING_HEADERS.contains(&name.as_str()) {
                 return invalid(format!("the coordinator sets the header `{name}` itself"));
             }
             if value.contains(char::is_control) || HeaderValue::try_from(&value).is_err() {
@@ -51,7 +51,7 @@ impl Headers {
     }
 
     /// Adds those of `defaults` that it lacks.
-    pub(super) fn inherit(&mut self, defaults: &Self) {
+    pub(super) fn add_defaults(&mut self, defaults: &Self) {
         for (name, value) in &defaults.0 {
             self.0.entry(name.clone()).or_insert_with(|| value.clone());
         }

@@ -13,18 +13,18 @@ use reqwest::{Client, Response, StatusCode, Url};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
-use super::attempts::Event;
+use super::attempts::AttemptEvent;
 use super::headers::Headers;
 use super::request::Request;
 use super::{Operation, metrics};
-use crate::tasks::step::{Answer, RESULT_BYTES_MAX};
+use crate::tasks::step::{RESULT_BYTES_MAX, StepAnswer};
 
 /// One service gets at most the coordinator's slots divided by this number.
-const SLOTS_DIVISOR: u32 = 4;
+const SERVICE_SHARE_DIVISOR: u32 = 4;
 /// Calls wait for a busy service only if it has taken or answered one within this time.
-const RESPONSE_WAIT: Duration = Duration::from_secs(1);
+const BUSY_SERVICE_SILENCE_MAX: Duration = Duration::from_secs(1);
 /// Above this number of known services, the idle ones are forgotten.
-const SERVICES_MAX: usize = 1024;
+const KNOWN_SERVICES_MAX: usize = 1024;
 /// A shorter value is no secret, and hiding it would garble a reason.
 const SECRET_BYTES_MIN: usize = 6;
 
@@ -53,7 +53,7 @@ impl Http {
 
         Self {
             client,
-            calls_max: slots.div_ceil(SLOTS_DIVISOR) as usize,
+            calls_max: slots.div_ceil(SERVICE_SHARE_DIVISOR) as usize,
             services: Mutex::default(),
         }
     }
@@ -64,24 +64,24 @@ impl Http {
         url: Url,
         operation: Operation,
         request: Request,
-    ) -> Option<Event> {
+    ) -> Option<AttemptEvent> {
         let service = self.service(&url);
-        let _permit = service.admit().await?;
+        let _permit = service.acquire_permit().await?;
 
         let start = clock::now();
         let event = match self.post(url, operation, request).await {
-            Ok(answer) => Event::Answered(answer),
-            Err(error) if error.is_timeout() => Event::Overdue { is_queued: false },
-            Err(error) => Event::Answered(Answer::Failed(root_cause(error))),
+            Ok(answer) => AttemptEvent::Answered(answer),
+            Err(error) if error.is_timeout() => AttemptEvent::Overdue { is_queued: false },
+            Err(error) => AttemptEvent::Answered(StepAnswer::Failed(root_cause(error))),
         };
 
-        if matches!(event, Event::Answered(_)) {
+        if matches!(event, AttemptEvent::Answered(_)) {
             *service.responsive_at.lock() = clock::now();
         }
 
         let label = match event {
-            Event::Answered(Answer::Done(_)) => "done",
-            Event::Answered(Answer::Refused(_)) => "refused",
+            AttemptEvent::Answered(StepAnswer::Done(_)) => "done",
+            AttemptEvent::Answered(StepAnswer::Refused(_)) => "refused",
             _ => "failed",
         };
         metrics::record_service_call(label, clock::since(start));
@@ -93,7 +93,7 @@ impl Http {
         url: Url,
         operation: Operation,
         Request { mut context, secrets, body, timeout }: Request,
-    ) -> reqwest::Result<Answer> {
+    ) -> reqwest::Result<StepAnswer> {
         context.0.insert("content-type".to_owned(), "application/json".to_owned());
         context.0.extend(secrets.0.clone());
 
@@ -106,22 +106,22 @@ impl Http {
         Ok(match response.status() {
             status if status.is_success() => {
                 let body = read_body(response).await;
-                Answer::Done(body.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
+                StepAnswer::Done(body.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
             }
             status @ StatusCode::CONFLICT if operation == Operation::Do => {
                 let body = read_body(response).await;
-                Answer::Refused(match body.as_deref().map(String::from_utf8_lossy) {
+                StepAnswer::Refused(match body.as_deref().map(String::from_utf8_lossy) {
                     Some(text) => without_secrets(text.into_owned(), &url, &secrets),
                     None => format!("HTTP status {status}"),
                 })
             }
-            status => Answer::Failed(format!("HTTP status {status}")),
+            status => StepAnswer::Failed(format!("HTTP status {status}")),
         })
     }
 
     fn service(&self, url: &Url) -> Arc<Service> {
         let mut services = self.services.lock();
-        if services.len() > SERVICES_MAX {
+        if services.len() > KNOWN_SERVICES_MAX {
             services.retain(|_, service| Arc::strong_count(service) > 1);
         }
 
@@ -138,9 +138,9 @@ impl Http {
 }
 
 impl Service {
-    async fn admit(&self) -> Option<SemaphorePermit<'_>> {
+    async fn acquire_permit(&self) -> Option<SemaphorePermit<'_>> {
         let remaining_wait =
-            || RESPONSE_WAIT.saturating_sub(clock::since(*self.responsive_at.lock()));
+            || BUSY_SERVICE_SILENCE_MAX.saturating_sub(clock::since(*self.responsive_at.lock()));
         let mut permit = pin!(self.permits.acquire());
         loop {
             match timeout(remaining_wait(), &mut permit).await {

@@ -9,7 +9,7 @@ use futures_util::future::{join_all, try_join_all};
 use futures_util::{Stream, TryStreamExt as _, stream};
 
 use super::record::is_undecodable;
-use super::store::{ARCHIVE, OPEN};
+use super::store::{ARCHIVE_PREFIX, OPEN_PREFIX};
 use super::{Coordinator, Status};
 
 impl Coordinator {
@@ -24,7 +24,7 @@ impl Coordinator {
 
     /// Streams the transactions by ID, from this page on.
     pub fn scan(&self, first: Page) -> impl Stream<Item = Result<Status, Error>> + Send + use<> {
-        self.scan_under(&[OPEN, ARCHIVE], first)
+        self.scan_under(&[OPEN_PREFIX, ARCHIVE_PREFIX], first)
     }
 
     /// Like [`Self::scan`], without the finished transactions and their cost.
@@ -32,7 +32,7 @@ impl Coordinator {
         &self,
         first: Page,
     ) -> impl Stream<Item = Result<Status, Error>> + Send + use<> {
-        self.scan_under(&[OPEN], first)
+        self.scan_under(&[OPEN_PREFIX], first)
             .try_filter(|status| std::future::ready(!status.is_finished()))
     }
 
@@ -46,7 +46,7 @@ impl Coordinator {
         let mut next = Some(page.clone());
         while let Some(current) = next.take_if(|_| ids.len() < page.limit()) {
             let listed;
-            (listed, next) = self.names_under(&[OPEN, ARCHIVE], current).await?;
+            (listed, next) = self.id_page_under(&[OPEN_PREFIX, ARCHIVE_PREFIX], current).await?;
             let found = try_join_all(listed.iter().map(|(id, _)| self.exists(id))).await?;
             ids.extend(
                 listed.into_iter().zip(found).filter_map(|(id, exists)| exists.then_some(id)),
@@ -58,7 +58,7 @@ impl Coordinator {
     }
 
     /// Returns one page of IDs, among which are forgotten ones, and the next page.
-    pub(super) async fn names_under(
+    pub(super) async fn id_page_under(
         &self,
         roots: &[&str],
         page: Page,
@@ -90,7 +90,7 @@ impl Coordinator {
         let read_page = move |(this, page): (Self, Option<Page>)| async move {
             let Some(page) = page else { return Ok::<_, Error>(None) };
 
-            let (listed, next) = this.names_under(roots, page).await?;
+            let (listed, next) = this.id_page_under(roots, page).await?;
             let mut found = join_all(listed.iter().map(|(id, _)| this.status(id))).await;
             found.retain(|status| !status.as_ref().is_err_and(is_undecodable));
             let found = Vec::from_iter(found.into_iter().filter_map(Result::transpose));

@@ -11,7 +11,7 @@ use super::Operation;
 /// An operation and the index of its step or reservation.
 pub(super) type Call = (Operation, usize);
 
-type After = Option<BTreeSet<usize>>;
+type Prerequisites = Option<BTreeSet<usize>>;
 
 pub(super) enum Machine {
     Saga(Saga),
@@ -20,7 +20,7 @@ pub(super) enum Machine {
 
 impl Machine {
     pub(super) fn replay_saga<'a>(
-        steps: impl Iterator<Item = &'a After>,
+        steps: impl Iterator<Item = &'a Prerequisites>,
         answers: &[(Operation, usize, bool)],
         is_cancelled: bool,
     ) -> Self {
@@ -62,7 +62,7 @@ impl Machine {
     }
 
     /// Returns the calls that can be made now and have no answer.
-    pub(super) fn due(&self) -> Vec<Call> {
+    pub(super) fn due_calls(&self) -> Vec<Call> {
         let of_saga = |call| match call {
             saga::Call::Do(step) => (Operation::Do, step),
             saga::Call::Undo(step) => (Operation::Undo, step),
@@ -90,10 +90,12 @@ impl Machine {
     }
 }
 
-pub(super) fn plan<'a>(steps: impl Iterator<Item = &'a After>) -> Result<Plan, InvalidDependency> {
+pub(super) fn plan<'a>(
+    steps: impl Iterator<Item = &'a Prerequisites>,
+) -> Result<Plan, InvalidDependency> {
     Plan::new(steps.enumerate().map(|(step, after)| dependencies(step, after)).collect())
 }
 
-pub(super) fn dependencies(step: usize, after: &After) -> BTreeSet<usize> {
+pub(super) fn dependencies(step: usize, after: &Prerequisites) -> BTreeSet<usize> {
     after.clone().unwrap_or_else(|| step.checked_sub(1).into_iter().collect())
 }

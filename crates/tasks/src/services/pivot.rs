@@ -27,7 +27,7 @@ impl PivotRequests {
         *self == Self::default()
     }
 
-    fn expect_for(&mut self, time: Duration) {
+    fn expect_late_request_for(&mut self, time: Duration) {
         self.arrive_until = self.arrive_until.max((unix_time() + time).as_secs());
     }
 }
@@ -43,14 +43,14 @@ impl Record {
         let call = (Operation::Do, number);
 
         let is_calling = self.is_pivot_url(call)
-            && self.due().contains(&call)
+            && self.due_calls().contains(&call)
             && start(self, call) <= unix_time();
         let caller = is_calling.then_some(turn);
         let before = std::mem::replace(&mut self.pivot_requests.caller, caller);
 
         if before.is_some_and(|earlier| earlier != turn) {
             let timeout = self.steps[number].timeout(Operation::Do);
-            self.pivot_requests.expect_for(timeout + LATE_REQUEST_TIME);
+            self.pivot_requests.expect_late_request_for(timeout + LATE_REQUEST_TIME);
         }
         before != caller
     }
@@ -61,7 +61,7 @@ impl Record {
 
     pub(super) fn note_unanswered(&mut self, call: Call) {
         if self.is_pivot_url(call) {
-            self.pivot_requests.expect_for(LATE_REQUEST_TIME);
+            self.pivot_requests.expect_late_request_for(LATE_REQUEST_TIME);
         }
     }
 
@@ -78,8 +78,8 @@ impl Record {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::attempts::Event;
-    use crate::tasks::step::Answer;
+    use crate::services::attempts::AttemptEvent;
+    use crate::tasks::step::StepAnswer;
 
     #[tokio::test(start_paused = true)]
     async fn a_refusal_counts_once_the_request_of_a_crashed_turn_cannot_arrive() {
@@ -92,9 +92,9 @@ mod tests {
             record = Record::decode("order", &record.encode()).expect("it is valid");
         }
         for decision in [None, None, Some(false)] {
-            let refusal = Event::Answered(Answer::Refused("sold out".to_owned()));
-            record.apply(record.attempts_at((Operation::Do, 0)), refusal);
-            assert_eq!(record.decision(), decision);
+            let refusal = AttemptEvent::Answered(StepAnswer::Refused("sold out".to_owned()));
+            record.apply_event(record.attempts_at((Operation::Do, 0)), refusal);
+            assert_eq!(record.certain_outcome(), decision);
             tokio::time::advance(LATE_REQUEST_TIME).await;
         }
     }

@@ -65,7 +65,7 @@ impl Plan {
     pub fn from_json(json: &str) -> Result<Self, Error> {
         let definition: PlanJson = serde_json::from_str(json).map_err(invalid_json)?;
         if definition.steps.is_empty() {
-            return Err(invalid("the saga has no steps").with_hint("add at least one step"));
+            return Err(input_error("the saga has no steps").with_hint("add at least one step"));
         }
         Ok(definition.into())
     }
@@ -116,21 +116,21 @@ impl Plan {
         self.mistake.map_or(Ok(()), Err)?;
         let PlanJson { mut steps, mut headers, timeout_seconds } = self.definition;
         if steps.len() > STEPS_MAX {
-            return Err(invalid(format!("a saga has at most {STEPS_MAX} steps")));
+            return Err(input_error(format!("a saga has at most {STEPS_MAX} steps")));
         }
 
         machines::plan(steps.iter().map(|step| &step.after))
-            .map_err(|error| invalid(error.to_string()))?;
+            .map_err(|error| input_error(error.to_string()))?;
         headers.normalize()?;
         let trace = headers.take_trace();
 
         for (number, step) in steps.iter_mut().enumerate() {
             if step.action.is_none() || step.confirm.is_some() || step.cancel.is_some() {
-                return Err(invalid(format!("step {number} needs `do`, and can have `undo`")));
+                return Err(input_error(format!("step {number} needs `do`, and can have `undo`")));
             }
             step.normalize(&format!("step {number}"))?;
             if step.has_url() {
-                step.headers.inherit(&headers);
+                step.headers.add_defaults(&headers);
             }
         }
 
@@ -154,9 +154,10 @@ impl From<PlanJson> for Plan {
 impl From<Saga> for Plan {
     fn from(saga: Saga) -> Self {
         let action = |Step { action, undo, after, body }| {
-            let action =
-                Action::new(action).undo(undo).with(|branch| branch.body = body::text_of(&body));
-            action.with(|branch| branch.after = after)
+            let action = Action::new(action)
+                .undo(undo)
+                .with_change(|branch| branch.body = body::to_raw_json(&body));
+            action.with_change(|branch| branch.after = after)
         };
         saga.steps.into_iter().map(action).fold(Self::new(), Self::step)
     }
@@ -170,14 +171,14 @@ impl Action {
 
     /// Returns a step that runs `task` on a worker of `queue`.
     pub fn task<T: Task>(queue: &str, task: &T) -> Self {
-        let body = format::fields(task);
+        let body = format::arguments_as_json(task);
         let body = body.and_then(|json| RawValue::from_string(json).map_err(invalid_json));
         Self::new(address::of_task(queue, T::NAME)).with_body(body)
     }
 
     /// Sets the address that compensates for the step. Without one, a rollback passes over it.
     pub fn undo(self, address: impl Into<String>) -> Self {
-        self.with(|branch| branch.undo = Some(address.into()))
+        self.with_change(|branch| branch.undo = Some(address.into()))
     }
 
     /// Sets the task that compensates for the step. It gets the same arguments.
@@ -188,7 +189,7 @@ impl Action {
     /// Marks a step that cannot be undone. Once it may have started, only its own refusal undoes
     /// the saga. The steps after it are retried until they succeed.
     pub fn pivot(self) -> Self {
-        self.with(|branch| branch.pivot = true)
+        self.with_change(|branch| branch.pivot = true)
     }
 
     /// Sets the JSON body of both calls. The fields of an object are the arguments of a task.
@@ -199,35 +200,35 @@ impl Action {
     /// Adds the result of an earlier `step` to the body, as `field`. With the step's own number,
     /// only the undo gets the field, which is `null` if no result has arrived.
     pub fn input(self, field: &str, step: usize) -> Self {
-        self.with(|branch| _ = branch.inputs.insert(field.to_owned(), step))
+        self.with_change(|branch| _ = branch.inputs.insert(field.to_owned(), step))
     }
 
     /// Sets the earlier steps that must complete first. The default is the previous step.
     pub fn after(self, steps: impl IntoIterator<Item = usize>) -> Self {
-        self.with(|branch| branch.after = Some(steps.into_iter().collect()))
+        self.with_change(|branch| branch.after = Some(steps.into_iter().collect()))
     }
 
     /// Adds a header to its HTTP calls. No status or log shows the value.
     pub fn header(self, name: &str, value: impl Into<String>) -> Self {
-        self.with(|branch| _ = branch.headers.0.insert(name.to_owned(), value.into()))
+        self.with_change(|branch| _ = branch.headers.0.insert(name.to_owned(), value.into()))
     }
 
     /// Sets the time after which an attempt has failed. The default is 10 seconds for a URL, and a
     /// minute for a task.
     pub fn timeout(self, time: Duration) -> Self {
-        self.with(|branch| branch.timeout_seconds = Some(time.as_secs_f64()))
+        self.with_change(|branch| branch.timeout_seconds = Some(time.as_secs_f64()))
     }
 
     /// Undoes the saga after this many failed attempts. There is no limit by default, and never one
     /// for an undo.
     pub fn attempts(self, attempts: u32) -> Self {
-        self.with(|branch| branch.attempts = Some(attempts))
+        self.with_change(|branch| branch.attempts = Some(attempts))
     }
 
     /// Sets the pause before the second attempt, and the limit up to which it doubles. The defaults
     /// are 200 ms and a minute.
     pub fn backoff(self, first: Duration, longest: Duration) -> Self {
-        self.with(|branch| {
+        self.with_change(|branch| {
             branch.backoff_seconds = Some((first.as_secs_f64(), longest.as_secs_f64()))
         })
     }
@@ -236,7 +237,7 @@ impl Action {
         Self(self.0.and_then(|step| Ok(Branch { body: body?, ..step })))
     }
 
-    fn with(mut self, change: impl FnOnce(&mut Branch)) -> Self {
+    fn with_change(mut self, change: impl FnOnce(&mut Branch)) -> Self {
         if let Ok(step) = &mut self.0 {
             change(step);
         }
@@ -252,7 +253,7 @@ fn check_inputs(steps: &[Branch]) -> Result<(), Error> {
             let message = format!(
                 "step {number} takes the result of step {source}, but does not wait for it"
             );
-            return Err(invalid(message).with_hint("count the steps from 0, and check `after`"));
+            return Err(input_error(message).with_hint("count the steps from 0, and check `after`"));
         }
     }
     Ok(())
@@ -271,7 +272,7 @@ fn check_pivot(steps: &[Branch]) -> Result<(), Error> {
     } else {
         return Ok(());
     };
-    Err(invalid(format!("step {pivot} is the pivot, so {fault}")))
+    Err(input_error(format!("step {pivot} is the pivot, so {fault}")))
 }
 
 /// Returns the step, and all that complete before it.
@@ -285,6 +286,6 @@ fn awaited_by(steps: &[Branch], number: usize) -> BTreeSet<usize> {
     awaited
 }
 
-fn invalid(message: impl Into<String>) -> Error {
+fn input_error(message: impl Into<String>) -> Error {
     Error::new(ErrorKind::Input, message)
 }

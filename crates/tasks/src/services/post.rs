@@ -16,7 +16,7 @@ use crate::tasks::step::TURNS_QUEUE;
 /// The longest time that a caller waits for a message which the sweep can send as well.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Above this number of known queues, the idle ones are forgotten.
-const QUEUES_MAX: usize = 256;
+const KNOWN_QUEUES_MAX: usize = 256;
 
 /// Sends messages to queues, in batches.
 pub(super) struct BatchSender {
@@ -34,7 +34,7 @@ impl BatchSender {
         // An invalid message must not fail its batch.
         check_message(self.client.queues().await?.guarantees(), &message)?;
         let bytes = message.size();
-        self.batcher(queue).call(message, bytes).await
+        self.batcher(queue).submit(message, bytes).await
     }
 
     /// Sends the message of a turn, unless the queue has it.
@@ -43,7 +43,7 @@ impl BatchSender {
     }
 
     /// Like [`Self::send_turn`]. The record is stored, so a failure only delays it until the sweep.
-    pub(super) async fn wake(&self, id: &str, turn: Option<&str>) {
+    pub(super) async fn try_send_turn(&self, id: &str, turn: Option<&str>) {
         if let Some(turn) = turn
             && let Ok(Err(error)) = timeout(WAKE_TIMEOUT, self.send_turn(id, turn)).await
         {
@@ -53,7 +53,7 @@ impl BatchSender {
 
     fn batcher(&self, queue: &str) -> Arc<Batcher<Message, ()>> {
         let mut batchers = self.batchers.lock();
-        if batchers.len() > QUEUES_MAX {
+        if batchers.len() > KNOWN_QUEUES_MAX {
             batchers.retain(|_, batcher| Arc::strong_count(batcher) > 1);
         }
         let new = || Arc::new(Batcher::new(&Queue::new(&self.client, queue), send_all));

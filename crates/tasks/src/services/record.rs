@@ -105,7 +105,7 @@ impl Record {
 
     pub(super) fn decode(id: &str, stored: &[u8]) -> Result<Self, Error> {
         let mut record =
-            serde_json::from_slice(stored).and_then(Self::checked).map_err(|error| {
+            serde_json::from_slice(stored).and_then(Self::validated).map_err(|error| {
                 let message = format!("the stored state of transaction {id} is invalid");
                 Error::new(ErrorKind::Server, message).with_source(error)
             })?;
@@ -163,8 +163,8 @@ impl Record {
         })
     }
 
-    pub(super) fn due(&self) -> Vec<Call> {
-        self.machine().due()
+    pub(super) fn due_calls(&self) -> Vec<Call> {
+        self.machine().due_calls()
     }
 
     pub(super) fn is_finished(&self) -> bool {
@@ -172,9 +172,9 @@ impl Record {
     }
 
     /// Returns the deadline, if it can still cancel the transaction.
-    pub(super) fn expiry(&self) -> Option<Duration> {
+    pub(super) fn cancel_deadline(&self) -> Option<Duration> {
         let deadline = Duration::from_secs(self.deadline?);
-        (self.decision().is_none() && self.reached_pivot().is_none()).then_some(deadline)
+        (self.certain_outcome().is_none() && self.reached_pivot().is_none()).then_some(deadline)
     }
 
     pub(super) fn is_late(&self) -> bool {
@@ -182,7 +182,7 @@ impl Record {
     }
 
     pub(super) fn has_expired(&self) -> bool {
-        self.is_late() && self.expiry().is_some()
+        self.is_late() && self.cancel_deadline().is_some()
     }
 
     /// Registers a reservation and returns its branch number.
@@ -197,13 +197,13 @@ impl Record {
     }
 
     pub(super) fn confirm(&mut self) -> Result<(), Error> {
-        let conflict = match (self.kind, self.decision()) {
+        let conflict = match (self.kind, self.certain_outcome()) {
             (Kind::Saga, _) => "a saga cannot be confirmed: it runs automatically",
             (_, Some(false)) => "the transaction is already cancelled",
             (_, Some(true)) => return Ok(()),
             (_, None) => {
                 self.is_confirmed = Some(true);
-                self.advance();
+                self.skip_steps_without_undo();
                 return Ok(());
             }
         };
@@ -211,7 +211,7 @@ impl Record {
     }
 
     pub(super) fn cancel(&mut self) -> Result<(), Error> {
-        let conflict = match (self.decision(), self.reached_pivot()) {
+        let conflict = match (self.certain_outcome(), self.reached_pivot()) {
             (Some(true), _) => "the transaction is already confirmed or completed".to_owned(),
             (Some(false), _) => return Ok(()),
             (None, Some(step)) => format!("the saga has reached its pivot, step {step}"),
@@ -233,7 +233,7 @@ impl Record {
             Kind::Tcc => self.is_confirmed = Some(false),
         }
         self.reason = Some(reason);
-        self.advance();
+        self.skip_steps_without_undo();
     }
 
     pub(super) fn is_refusable(&self, (operation, number): Call) -> bool {
@@ -241,7 +241,7 @@ impl Record {
     }
 
     /// Records that a due call has succeeded, or why it is refused.
-    pub(super) fn answer(&mut self, (operation, number): Call, refusal: Option<String>) {
+    pub(super) fn record_answer(&mut self, (operation, number): Call, refusal: Option<String>) {
         // A late answer must not start the pivot.
         let has_expired = self.has_expired();
 
@@ -250,7 +250,11 @@ impl Record {
             Kind::Tcc => _ = self.settled.insert(number),
         }
         self.reason = self.reason.take().or(refusal);
-        if has_expired && self.decision().is_none() { self.expire() } else { self.advance() }
+        if has_expired && self.certain_outcome().is_none() {
+            self.expire()
+        } else {
+            self.skip_steps_without_undo()
+        }
     }
 
     /// Returns the pivot, if it may have started. It waits for all earlier steps.
@@ -259,9 +263,9 @@ impl Record {
     }
 
     /// Passes over the steps without an undo, and drops what is no longer needed.
-    fn advance(&mut self) {
+    fn skip_steps_without_undo(&mut self) {
         let due = loop {
-            let due = self.due();
+            let due = self.due_calls();
             let skipped = Vec::from_iter(due.iter().filter(|call| self.address(**call).is_none()));
             if skipped.is_empty() {
                 break due;
@@ -277,7 +281,7 @@ impl Record {
     }
 
     /// Returns whether it ends as done, once that is certain.
-    pub(super) fn decision(&self) -> Option<bool> {
+    pub(super) fn certain_outcome(&self) -> Option<bool> {
         match self.kind {
             Kind::Tcc => self.is_confirmed,
             Kind::Saga
@@ -299,7 +303,7 @@ impl Record {
         }
     }
 
-    fn checked(self) -> serde_json::Result<Self> {
+    fn validated(self) -> serde_json::Result<Self> {
         let is_whole = machines::plan(self.steps.iter().map(|step| &step.after)).is_ok()
             && self.answers.iter().all(|(_, step, _)| *step < self.steps.len())
             && self.steps.iter().all(|step| step.action.is_some())

@@ -10,11 +10,11 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::address::{Address, is_task, without_secrets};
-use super::attempts::shortened;
+use super::attempts::shorten_reason;
 use super::headers::Headers;
 use super::machines::Call;
 use super::record::{Record, is_undecodable, unix_time};
-use super::store::OPEN;
+use super::store::OPEN_PREFIX;
 use super::{Coordinator, Operation, body};
 use crate::tasks::step::new_turn;
 
@@ -77,19 +77,19 @@ impl Repair {
     /// one transaction is retried.
     pub fn settle(operation: Operation, branch: usize, reason: &str, result: Option<&str>) -> Self {
         let result = result.map(str::to_owned);
-        Self(Change::Settle { call: (operation, branch), reason: shortened(reason), result })
+        Self(Change::Settle { call: (operation, branch), reason: shorten_reason(reason), result })
     }
 
     /// Counts a due `do` as refused, because a person knows that it has no effect. Unlike
     /// cancelling, this also undoes a saga at its pivot.
     pub fn refuse(operation: Operation, branch: usize, reason: &str) -> Self {
-        Self(Change::Refuse((operation, branch), shortened(reason)))
+        Self(Change::Refuse((operation, branch), shorten_reason(reason)))
     }
 
     /// Fails with [`ErrorKind::Aborted`] if the transaction has nothing to which it applies.
     fn apply(&self, record: &mut Record) -> Result<(), Error> {
         if record.is_finished() {
-            return Err(inapplicable("the transaction has finished"));
+            return Err(inapplicable_error("the transaction has finished"));
         }
         let note = match &self.0 {
             Change::Retry => None,
@@ -108,7 +108,9 @@ impl Repair {
         };
 
         let time = unix_time().as_secs();
-        record.interventions.extend(note.map(|text| Intervention { time, note: shortened(&text) }));
+        record
+            .interventions
+            .extend(note.map(|text| Intervention { time, note: shorten_reason(&text) }));
         if record.interventions.len() > INTERVENTIONS_MAX {
             record.interventions.remove(0);
         }
@@ -129,7 +131,7 @@ impl Coordinator {
     pub async fn repair(&self, id: &str, repair: &Repair) -> Result<(), Error> {
         let apply = |record: &mut Record| {
             if matches!(repair.0, Change::Retry) {
-                let due = record.due();
+                let due = record.due_calls();
                 record.done_by_hand.retain(|step| !due.contains(&(Operation::Undo, *step)));
             }
             repair.apply(record)
@@ -145,14 +147,16 @@ impl Coordinator {
     pub async fn repair_all(&self, repair: &Repair) -> Result<u64, Error> {
         let apply = |record: &mut Record| match repair.0 {
             // A healthy call is not made twice.
-            Change::Retry if !record.has_failures() => Err(inapplicable("no call has failed")),
+            Change::Retry if !record.has_failures() => {
+                Err(inapplicable_error("no call has failed"))
+            }
             _ => repair.apply(record),
         };
 
         let mut count = 0;
         let mut page = Page::new("", Page::LIMIT_MAX);
         loop {
-            let listed = self.0.store.kv.list_names(OPEN, &page).await?;
+            let listed = self.0.store.kv.list_names(OPEN_PREFIX, &page).await?;
             for result in join_all(listed.iter().map(|(id, _)| self.update(id, apply))).await {
                 match result {
                     Err(error) if error.kind() == ErrorKind::Aborted || is_undecodable(&error) => {}
@@ -179,12 +183,15 @@ fn set_headers(
 ) -> Result<String, Error> {
     headers.normalize()?;
 
-    let host = |address: &str| Address::parse(address).ok().map(|parsed| parsed.service());
-    let due =
-        BTreeSet::from_iter(record.due().iter().map(|call| record.address(*call).and_then(host)));
+    let host = |address: &str| Address::parse(address).ok().map(|parsed| parsed.service_name());
+    let due = BTreeSet::from_iter(
+        record.due_calls().iter().map(|call| record.address(*call).and_then(host)),
+    );
     // One service must not get the token of another.
     if service.is_none() && due.len() > 1 {
-        return Err(inapplicable("calls to several services are due").with_hint("name the service"));
+        return Err(
+            inapplicable_error("calls to several services are due").with_hint("name the service")
+        );
     }
 
     let is_meant = |address: &str| match service {
@@ -201,7 +208,7 @@ fn set_headers(
     }
 
     if count == 0 {
-        return Err(inapplicable("the transaction has no HTTP call to that service"));
+        return Err(inapplicable_error("the transaction has no HTTP call to that service"));
     }
     Ok(format!("set the header {}", Vec::from_iter(headers.0.into_keys()).join(", ")))
 }
@@ -218,7 +225,7 @@ fn move_service(record: &mut Record, from: &str, to: &str) -> Result<String, Err
     }
 
     if moved.is_empty() {
-        return Err(inapplicable("no address of the transaction has that start"));
+        return Err(inapplicable_error("no address of the transaction has that start"));
     }
     moved.into_iter().try_for_each(|(call, address)| redirect(record, call, address))?;
     Ok(format!("redirected {} to {}", without_secrets(from), without_secrets(to)))
@@ -235,11 +242,13 @@ fn redirect(
 ) -> Result<(), Error> {
     Address::check(&to, format_args!("the new address"))?;
     if record.address(call).is_none() {
-        return Err(inapplicable(format!("the transaction has no call {operation}:{number}")));
+        return Err(inapplicable_error(format!(
+            "the transaction has no call {operation}:{number}"
+        )));
     }
 
     record.submitted = Some(record.fingerprint());
-    if record.due().contains(&call) {
+    if record.due_calls().contains(&call) {
         record.abandon_attempt(call);
     }
 
@@ -260,7 +269,7 @@ fn settle(
     })?;
 
     record.done_by_hand.extend((operation == Operation::Do).then_some(number));
-    record.answer(call, None);
+    record.record_answer(call, None);
     Ok(format!("settled {operation}:{number}: {reason}"))
 }
 
@@ -271,9 +280,9 @@ fn refuse(
 ) -> Result<String, Error> {
     check_settling(record, call, reason)?;
     if !record.is_refusable(call) {
-        return Err(inapplicable("only a `do` up to the pivot can be refused"));
+        return Err(inapplicable_error("only a `do` up to the pivot can be refused"));
     }
-    record.answer(call, Some(reason.to_owned()));
+    record.record_answer(call, Some(reason.to_owned()));
     Ok(format!("refused {operation}:{number}: {reason}"))
 }
 
@@ -286,16 +295,16 @@ fn check_settling(
         return Err(Error::new(ErrorKind::Input, "settling a call needs a reason"));
     }
 
-    let due = record.due();
+    let due = record.due_calls();
     if due.contains(&call) {
         return Ok(());
     }
 
     let hint = due.first().map(|(operation, number)| format!("{operation}:{number} is due"));
-    let error = inapplicable(format!("the call {operation}:{number} is not due"));
+    let error = inapplicable_error(format!("the call {operation}:{number} is not due"));
     Err(hint.into_iter().fold(error, Error::with_hint))
 }
 
-fn inapplicable(message: impl Into<String>) -> Error {
+fn inapplicable_error(message: impl Into<String>) -> Error {
     Error::new(ErrorKind::Aborted, message)
 }

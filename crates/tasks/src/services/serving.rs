@@ -17,8 +17,8 @@ use tokio::time::sleep;
 use super::http::Http;
 use super::post::BatchSender;
 use super::record::Record;
-use super::store::OPEN;
-use super::sweep::{Sweep, report};
+use super::store::OPEN_PREFIX;
+use super::sweep::{Sweep, log_if_new};
 use super::{Coordinator, Repair, STARTS_QUEUE, metrics, turn};
 use crate::tasks::Tasks;
 use crate::tasks::step::TURNS_QUEUE;
@@ -26,12 +26,12 @@ use crate::tasks::step::TURNS_QUEUE;
 /// How long the transactions of a crashed coordinator wait.
 const LEASE: Duration = Duration::from_secs(10);
 /// Only crashes count as attempts at a message, and none may end a transaction.
-const ATTEMPTS: u32 = 1_000_000;
+const MESSAGE_ATTEMPTS: u32 = 1_000_000;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How often a coordinator checks whether one of an older version runs.
 const VERSION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A coordinator's payload in the election. That of a version without the archive is empty.
-const PAYLOAD: &str = "archives";
+const ELECTION_PAYLOAD: &str = "archives";
 
 impl Coordinator {
     /// The default number of transactions on which one coordinator works at a time.
@@ -56,7 +56,7 @@ impl Coordinator {
         let mut last_error = None;
         while !serving.worker.slots().is_draining() {
             let Err(error) = Box::pin(serving.run()).await else { return };
-            report(&mut last_error, Err(error), "the coordinator is not calling services");
+            log_if_new(&mut last_error, Err(error), "the coordinator is not calling services");
             sleep(RETRY_PAUSE).await;
         }
     }
@@ -111,8 +111,9 @@ impl Serving<'_> {
 
     /// The leader keeps the queue in its memory, and fills it from a watch.
     async fn work_alone(&self) -> Result<(), Error> {
+        let election = self.client().election(OPEN_PREFIX);
         let leadership = tokio::select! {
-            leadership = self.client().election(OPEN).campaign(PAYLOAD) => leadership?,
+            leadership = election.campaign(ELECTION_PAYLOAD) => leadership?,
             () = self.worker.slots().draining() => return Ok(()),
         };
 
@@ -120,21 +121,21 @@ impl Serving<'_> {
         let work = async {
             tokio::select! {
                 result = self.take_turns(&post.client) => result,
-                result = self.feed(&post) => result,
+                result = self.send_turns_from_watch(&post) => result,
                 never = self.sweep(&post) => match never {},
             }
         };
         leadership.run(work).await?
     }
 
-    async fn feed(&self, post: &BatchSender) -> Result<(), Error> {
-        let mut watch = self.client().kv().watch(OPEN);
+    async fn send_turns_from_watch(&self, post: &BatchSender) -> Result<(), Error> {
+        let mut watch = self.client().kv().watch(OPEN_PREFIX);
         loop {
             for change in watch.changed().await? {
                 let Change::Set(entry) = change else { continue };
-                let id = &entry.key[OPEN.len()..];
+                let id = &entry.key[OPEN_PREFIX.len()..];
                 let turn = Record::decode(id, &entry.value).ok().and_then(|record| record.turn);
-                post.wake(id, turn.as_deref()).await;
+                post.try_send_turn(id, turn.as_deref()).await;
             }
         }
     }
@@ -146,7 +147,7 @@ impl Serving<'_> {
         let context = (self.coordinator.0.clone(), self.http.clone());
         let take = move |attempt: Attempt| {
             let (shared, http) = context.clone();
-            Box::pin(async move { turn::take(&shared, &http, attempt.message()).await })
+            Box::pin(async move { turn::handle_turn(&shared, &http, attempt.message()).await })
         };
         self.worker.consume(consumer).run(take).await
     }
@@ -170,10 +171,11 @@ impl Serving<'_> {
         let mut last_error = None;
         loop {
             let leading = async {
-                let leadership = self.client().election(OPEN).campaign(PAYLOAD).await?;
+                let leadership =
+                    self.client().election(OPEN_PREFIX).campaign(ELECTION_PAYLOAD).await?;
                 leadership.run(self.sweep(&self.coordinator.0.post)).await.map(drop)
             };
-            report(&mut last_error, leading.await, "the coordinator has left the election");
+            log_if_new(&mut last_error, leading.await, "the coordinator has left the election");
             sleep(RETRY_PAUSE).await;
         }
     }
@@ -192,8 +194,8 @@ impl Serving<'_> {
     }
 
     async fn check_peer_versions(&self) -> Result<(), Error> {
-        let peers = self.client().list_members(Kind::Election, OPEN).await?;
-        let has_older = peers.iter().any(|peer| peer.payload != PAYLOAD.as_bytes());
+        let peers = self.client().list_members(Kind::Election, OPEN_PREFIX).await?;
+        let has_older = peers.iter().any(|peer| peer.payload != ELECTION_PAYLOAD.as_bytes());
         self.coordinator.0.has_older_peer.store(has_older, Ordering::Relaxed);
         Ok(())
     }
@@ -213,5 +215,9 @@ impl Serving<'_> {
 }
 
 fn consumer(client: &Client, queue: &str) -> ConsumerBuilder {
-    Queue::new(client, queue).consumer().lease(LEASE).attempts(ATTEMPTS).follow_policy(false)
+    Queue::new(client, queue)
+        .consumer()
+        .lease(LEASE)
+        .attempts(MESSAGE_ATTEMPTS)
+        .follow_policy(false)
 }

@@ -18,7 +18,7 @@ use super::{Coordinator, Plan, check_id, id_in_use};
 /// Marks the message of a start, and has the saga's ID.
 const START_HEADER: &str = "althing-saga";
 /// The least number of its latest starts that a client remembers.
-const REMEMBERED_MIN: usize = 10_000;
+const REMEMBERED_STARTS_MIN: usize = 10_000;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The starts that one client has sent through an outbox. The client does not learn whether their
@@ -34,7 +34,7 @@ struct Fingerprints {
 
 /// The body of the message.
 #[derive(Serialize, Deserialize)]
-struct Start {
+struct StartMessage {
     id: String,
     saga: PlanJson,
     /// The time in the outbox counts too.
@@ -48,12 +48,13 @@ impl SentStarts {
         let record = plan.clone().into_record()?;
         record.encode_checked()?;
 
-        let start = Start { id: id.to_owned(), saga: plan.definition, deadline: record.deadline };
+        let start =
+            StartMessage { id: id.to_owned(), saga: plan.definition, deadline: record.deadline };
         let body = serde_json::to_vec(&start).map_err(invalid_json)?;
         let fingerprint = record.fingerprint();
 
         let mut known = self.0.lock();
-        if known.newer.len() == REMEMBERED_MIN {
+        if known.newer.len() == REMEMBERED_STARTS_MIN {
             known.older = std::mem::take(&mut known.newer);
         }
         known.newer.insert(start.id, fingerprint);
@@ -72,7 +73,7 @@ impl SentStarts {
     }
 
     /// Fails if this client has sent other steps under the ID.
-    pub(super) fn check(&self, id: &str, found: &Record) -> Result<(), Error> {
+    pub(super) fn check_same_plan(&self, id: &str, found: &Record) -> Result<(), Error> {
         let differs = self.get(id).is_some_and(|sent| sent != found.fingerprint());
         if differs { Err(id_in_use(id)) } else { Ok(()) }
     }
@@ -81,7 +82,7 @@ impl SentStarts {
 impl Coordinator {
     pub(super) async fn start_from(&self, message: &Message) -> Result<(), Failure> {
         let started = async {
-            let Start { id, saga, deadline } =
+            let StartMessage { id, saga, deadline } =
                 serde_json::from_slice(&message.body).map_err(invalid_json)?;
             let record = Plan::from(saga).with_trace_of(message).into_record()?;
             let mut record = Record { deadline, ..record };

@@ -175,7 +175,7 @@ impl Workflow {
             (Self::Tcc { reservations, .. }, Operation::Confirm) => &reservations[number].confirm,
             (Self::Tcc { reservations, .. }, _) => &reservations[number].cancel,
         };
-        let due = self.machine().due().into_iter();
+        let due = self.machine().due_calls().into_iter();
         due.map(|(operation, number)| (operation, number, &**address(operation, number))).collect()
     }
 
@@ -216,7 +216,8 @@ impl Workflow {
     /// Returns the number of branches that have answered and have no due call, and that of all.
     pub fn progress(&self) -> (usize, usize) {
         let states = self.branch_states();
-        let due = BTreeSet::from_iter(self.machine().due().into_iter().map(|(_, number)| number));
+        let due =
+            BTreeSet::from_iter(self.machine().due_calls().into_iter().map(|(_, number)| number));
         let is_settled = |number: &usize| states[*number].0 != "open" && !due.contains(number);
         ((0..states.len()).filter(is_settled).count(), states.len())
     }

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::from_str;
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::body::{Object, rounded};
+use super::body::{Object, parse_with_rounding};
 use super::branch::Branch;
 use super::record::{Kind, Record};
 use super::{Reservation, Saga, Step, Transaction, Workflow};
@@ -79,7 +79,11 @@ impl Status {
             deadline: record.deadline,
             trouble: record.trouble.clone(),
             reason: record.reason.clone(),
-            results: record.results.iter().map(|(step, result)| (*step, rounded(result))).collect(),
+            results: record
+                .results
+                .iter()
+                .map(|(step, result)| (*step, parse_with_rounding(result)))
+                .collect(),
             interventions: record.interventions.clone(),
             exact: ExactJson { bodies, results: record.results.clone() },
         };
@@ -114,12 +118,12 @@ fn workflow(record: &Record) -> Workflow {
         action: branch.action.clone().unwrap_or_default(),
         undo: branch.undo.clone().unwrap_or_default(),
         after: branch.after.clone(),
-        body: rounded(&branch.body),
+        body: parse_with_rounding(&branch.body),
     };
     let reservation = |branch: &Branch| Reservation {
         confirm: branch.confirm.clone().unwrap_or_default(),
         cancel: branch.cancel.clone().unwrap_or_default(),
-        body: rounded(&branch.body),
+        body: parse_with_rounding(&branch.body),
     };
     match record.kind {
         Kind::Saga => Workflow::Saga {

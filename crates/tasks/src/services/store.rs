@@ -19,13 +19,13 @@ use super::batcher::Batcher;
 use super::record::{Record, unix_time};
 
 /// The start of the keys of unfinished transactions, and the name of the coordinators' election.
-pub(super) const OPEN: &str = "althing-transactions/";
-pub(super) const ARCHIVE: &str = "althing/saga-archive/";
+pub(super) const OPEN_PREFIX: &str = "althing-transactions/";
+pub(super) const ARCHIVE_PREFIX: &str = "althing/saga-archive/";
 /// Each key continues with a Unix time, and lists IDs that have entered the archive then.
-const ENDS: &str = "althing/saga-ends/";
+const END_TIMES_PREFIX: &str = "althing/saga-ends/";
 /// The number of such keys that one request lists.
-const ENDS_PAGE: usize = 20;
-const MOVE_LINGER: Duration = Duration::from_millis(20);
+const END_TIMES_PAGE_SIZE: usize = 20;
+const ARCHIVE_BATCH_LINGER: Duration = Duration::from_millis(20);
 
 pub(super) struct Store {
     pub(super) kv: Kv,
@@ -33,24 +33,24 @@ pub(super) struct Store {
     changes: Batcher<Write, Written>,
     /// A full engine refuses new keys, which must not fail the changes of others.
     creations: Batcher<Write, Written>,
-    moves: Batcher<Move, Written>,
+    moves: Batcher<ArchiveMove, Written>,
 }
 
-pub(super) struct Stored {
+pub(super) struct StoredRecord {
     pub(super) record: Record,
     /// The revision of the open key, if that exists.
     revision: Option<u64>,
-    archive: Archive,
+    archive: ArchiveEntry,
 }
 
 /// What the archive holds under the ID.
-enum Archive {
+enum ArchiveEntry {
     Has(u64),
     /// It has no record. A write under this condition fails if that has changed.
     Lacks(Condition),
 }
 
-struct Move {
+struct ArchiveMove {
     write: Write,
     ended: u64,
 }
@@ -63,22 +63,22 @@ impl Store {
             reads: Batcher::new(engine, read_each),
             changes: Batcher::new(engine, write_each),
             creations: Batcher::new(engine, write_each),
-            moves: Batcher::new(engine, move_each).lingering(MOVE_LINGER),
+            moves: Batcher::new(engine, move_each).with_linger(ARCHIVE_BATCH_LINGER),
         }
     }
 
-    pub(super) async fn load(&self, id: &str) -> Result<Option<Stored>, Error> {
+    pub(super) async fn load(&self, id: &str) -> Result<Option<StoredRecord>, Error> {
         let mut seen = Condition::Absent;
         loop {
-            let open = self.read(OPEN, id).await?;
+            let open = self.read(OPEN_PREFIX, id).await?;
             let revision = open.as_ref().map(|entry| entry.revision);
-            let (archive, entry) = match self.read(ARCHIVE, id).await? {
-                None => (Archive::Lacks(Condition::Absent), open),
+            let (archive, entry) = match self.read(ARCHIVE_PREFIX, id).await? {
+                None => (ArchiveEntry::Lacks(Condition::Absent), open),
                 Some(archived) if !archived.value.is_empty() => {
-                    (Archive::Has(archived.revision), Some(archived))
+                    (ArchiveEntry::Has(archived.revision), Some(archived))
                 }
                 Some(tombstone) if seen == Condition::Revision(tombstone.revision) => {
-                    (Archive::Lacks(seen), open)
+                    (ArchiveEntry::Lacks(seen), open)
                 }
                 // The open key could be the very record that was forgotten, so it is read again.
                 Some(tombstone) => {
@@ -88,21 +88,22 @@ impl Store {
             };
 
             let record = entry.map(|entry| Record::decode(id, &entry.value)).transpose()?;
-            return Ok(record.map(|record| Stored { record, revision, archive }));
+            return Ok(record.map(|record| StoredRecord { record, revision, archive }));
         }
     }
 
     /// Like [`Self::load`], in one round trip. Only a record that existed before this call can be
     /// trusted not to be a repeated submission, such as one that a message names.
-    pub(super) async fn load_named(&self, id: &str) -> Result<Option<Stored>, Error> {
-        let (Some(open), None) = tokio::try_join!(self.read(OPEN, id), self.read(ARCHIVE, id))?
+    pub(super) async fn load_named(&self, id: &str) -> Result<Option<StoredRecord>, Error> {
+        let (Some(open), None) =
+            tokio::try_join!(self.read(OPEN_PREFIX, id), self.read(ARCHIVE_PREFIX, id))?
         else {
             return Box::pin(self.load(id)).await;
         };
 
         let record = Record::decode(id, &open.value)?;
-        let archive = Archive::Lacks(Condition::Absent);
-        Ok(Some(Stored { record, revision: Some(open.revision), archive }))
+        let archive = ArchiveEntry::Lacks(Condition::Absent);
+        Ok(Some(StoredRecord { record, revision: Some(open.revision), archive }))
     }
 
     /// Stores a new record, and then runs `wake`. Returns `false` if the ID has a record, which can
@@ -114,24 +115,24 @@ impl Store {
         wake: impl Future<Output = ()>,
     ) -> Result<bool, Error> {
         let value = record.encode_checked()?;
-        let write = Write::put(format!("{OPEN}{id}"), &value).if_absent();
-        let Written::Done(revision) = self.creations.call(write, value.len()).await? else {
+        let write = Write::put(format!("{OPEN_PREFIX}{id}"), &value).if_absent();
+        let Written::Done(revision) = self.creations.submit(write, value.len()).await? else {
             return Ok(false);
         };
 
-        let (archived, ()) = tokio::join!(self.read(ARCHIVE, id), wake);
+        let (archived, ()) = tokio::join!(self.read(ARCHIVE_PREFIX, id), wake);
         if archived?.is_none_or(|entry| entry.value.is_empty()) {
             return Ok(true);
         }
-        self.delete(OPEN, id, revision).await.map(|()| false)
+        self.delete(OPEN_PREFIX, id, revision).await.map(|()| false)
     }
 
     /// Writes an open record, and returns its new revision, or `None` after another's change.
-    pub(super) async fn save(&self, id: &str, stored: &Stored) -> Result<Option<u64>, Error> {
+    pub(super) async fn save(&self, id: &str, stored: &StoredRecord) -> Result<Option<u64>, Error> {
         let Some(revision) = stored.revision else { return Ok(None) };
         let value = stored.record.encode();
-        let write = Write::put(format!("{OPEN}{id}"), &value).if_revision(revision);
-        Ok(match self.changes.call(write, value.len()).await? {
+        let write = Write::put(format!("{OPEN_PREFIX}{id}"), &value).if_revision(revision);
+        Ok(match self.changes.submit(write, value.len()).await? {
             Written::Done(revision) => Some(revision),
             Written::Refused => None,
         })
@@ -139,36 +140,42 @@ impl Store {
 
     /// Moves a finished record. Returns its revision in the archive, or `None` after another's
     /// change.
-    pub(super) async fn archive(&self, id: &str, stored: &Stored) -> Result<Option<u64>, Error> {
+    pub(super) async fn archive(
+        &self,
+        id: &str,
+        stored: &StoredRecord,
+    ) -> Result<Option<u64>, Error> {
         let written = match stored.archive {
-            Archive::Has(revision) => Written::Done(revision),
-            Archive::Lacks(condition) => {
+            ArchiveEntry::Has(revision) => Written::Done(revision),
+            ArchiveEntry::Lacks(condition) => {
                 let value = stored.record.encode();
-                let write = Write { condition, ..Write::put(format!("{ARCHIVE}{id}"), &value) };
+                let write =
+                    Write { condition, ..Write::put(format!("{ARCHIVE_PREFIX}{id}"), &value) };
                 let ended = stored.record.ended.unwrap_or_default();
-                self.moves.call(Move { write, ended }, value.len()).await?
+                self.moves.submit(ArchiveMove { write, ended }, value.len()).await?
             }
         };
 
         let Written::Done(archived) = written else { return Ok(None) };
         if let Some(revision) = stored.revision {
-            self.delete(OPEN, id, revision).await?;
+            self.delete(OPEN_PREFIX, id, revision).await?;
         }
         Ok(Some(archived))
     }
 
     /// Deletes a finished record. Returns `false` after another's change.
-    pub(super) async fn forget(&self, id: &str, stored: &Stored) -> Result<bool, Error> {
+    pub(super) async fn forget(&self, id: &str, stored: &StoredRecord) -> Result<bool, Error> {
         let Some(revision) = self.archive(id, stored).await? else { return Ok(false) };
-        let write = Write::put(format!("{ARCHIVE}{id}"), "").if_revision(revision);
-        Ok(self.changes.call(write, 0).await? != Written::Refused)
+        let write = Write::put(format!("{ARCHIVE_PREFIX}{id}"), "").if_revision(revision);
+        Ok(self.changes.submit(write, 0).await? != Written::Refused)
     }
 
     /// Deletes some archived records that are older than `retention`. Returns whether it found any.
     pub(super) async fn prune(&self, retention: Duration) -> Result<bool, Error> {
         let limit = unix_time().saturating_sub(retention).as_secs();
-        let mut lists = self.kv.list_names(ENDS, &Page::new("", ENDS_PAGE)).await?;
-        lists.retain(|(name, _)| *name < sortable(limit));
+        let mut lists =
+            self.kv.list_names(END_TIMES_PREFIX, &Page::new("", END_TIMES_PAGE_SIZE)).await?;
+        lists.retain(|(name, _)| *name < sortable_time(limit));
         try_join_all(lists.iter().map(|(name, _)| self.prune_list(name, limit))).await?;
         Ok(!lists.is_empty())
     }
@@ -176,34 +183,34 @@ impl Store {
     pub(super) async fn read(&self, root: &str, id: &str) -> Result<Option<Entry>, Error> {
         let key = format!("{root}{id}");
         check_name("key", &key)?;
-        self.reads.call(key, 0).await
+        self.reads.submit(key, 0).await
     }
 
     pub(super) async fn delete(&self, root: &str, id: &str, revision: u64) -> Result<(), Error> {
         let write = Write::delete(format!("{root}{id}")).if_revision(revision);
-        self.changes.call(write, 0).await.map(drop)
+        self.changes.submit(write, 0).await.map(drop)
     }
 
     async fn prune_list(&self, name: &str, limit: u64) -> Result<(), Error> {
-        let Some(list) = self.read(ENDS, name).await? else { return Ok(()) };
+        let Some(list) = self.read(END_TIMES_PREFIX, name).await? else { return Ok(()) };
         let ids = String::from_utf8_lossy(&list.value);
         try_join_all(ids.lines().map(|id| self.prune_record(id, limit))).await?;
-        self.delete(ENDS, name, list.revision).await
+        self.delete(END_TIMES_PREFIX, name, list.revision).await
     }
 
     async fn prune_record(&self, id: &str, limit: u64) -> Result<(), Error> {
-        let Some(entry) = self.read(ARCHIVE, id).await? else { return Ok(()) };
+        let Some(entry) = self.read(ARCHIVE_PREFIX, id).await? else { return Ok(()) };
         // A later transaction with this ID is in a later list.
         if Record::decode(id, &entry.value).is_ok_and(|record| record.ended >= Some(limit)) {
             return Ok(());
         }
-        self.delete(ARCHIVE, id, entry.revision).await
+        self.delete(ARCHIVE_PREFIX, id, entry.revision).await
     }
 }
 
-impl Stored {
+impl StoredRecord {
     pub(super) const fn is_archived(&self) -> bool {
-        matches!(self.archive, Archive::Has(_))
+        matches!(self.archive, ArchiveEntry::Has(_))
     }
 
     pub(super) const fn saved_as(&mut self, revision: u64) {
@@ -223,16 +230,20 @@ async fn write_each(engine: Arc<dyn Engine>, writes: Vec<Write>) -> Vec<Result<W
 }
 
 /// Lists the IDs first, so that no crash leaves a record that is never pruned.
-async fn move_each(engine: Arc<dyn Engine>, moves: Vec<Move>) -> Vec<Result<Written, Error>> {
+async fn move_each(
+    engine: Arc<dyn Engine>,
+    moves: Vec<ArchiveMove>,
+) -> Vec<Result<Written, Error>> {
     let time = moves.iter().map(|one| one.ended).fold(unix_time().as_secs(), u64::max);
-    let key = format!("{ENDS}{}.{:016x}", sortable(time), rand::random::<u64>());
-    let ids = Vec::from_iter(moves.iter().map(|one| &one.write.key[ARCHIVE.len()..])).join("\n");
+    let key = format!("{END_TIMES_PREFIX}{}.{:016x}", sortable_time(time), rand::random::<u64>());
+    let ids =
+        Vec::from_iter(moves.iter().map(|one| &one.write.key[ARCHIVE_PREFIX.len()..])).join("\n");
     if let Err(error) = engine.write(&Write::put(key, ids)).await {
         return vec![Err(error); moves.len()];
     }
     write_each(engine, moves.into_iter().map(|one| one.write).collect()).await
 }
 
-fn sortable(seconds: u64) -> String {
+fn sortable_time(seconds: u64) -> String {
     format!("{seconds:012}")
 }

@@ -18,14 +18,14 @@ use super::coordinator::Shared;
 use super::metrics;
 use super::post::BatchSender;
 use super::record::{is_undecodable, unix_time};
-use super::store::OPEN;
+use super::store::OPEN_PREFIX;
 use crate::tasks::step::new_turn;
 
 /// The shortest pause between two passes over the open transactions.
 const PASS_PAUSE: Duration = Duration::from_secs(1);
 const PASS_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How much longer than a pass its pause is.
-const PAUSE_FACTOR: u32 = 50;
+const PAUSE_TO_PASS_RATIO: u32 = 50;
 /// The pause between two pages of a pass. It bounds the load, however many transactions are open.
 const PAGE_PAUSE: Duration = Duration::from_millis(500);
 /// The time after which an unchanged record is examined again.
@@ -41,7 +41,7 @@ pub(super) struct Sweep<'a> {
 
 /// What the last pass knew of an open key.
 #[derive(Clone, Copy, Default)]
-struct Seen {
+struct LastSeen {
     /// The revision that it has examined, and when.
     examined: Option<(u64, Duration)>,
     is_finished: bool,
@@ -60,8 +60,8 @@ impl Sweep<'_> {
         let mut last_error = None;
         loop {
             let start = clock::now();
-            let result = self.pass(&mut known).await;
-            report(&mut last_error, result, "cannot examine the open transactions");
+            let result = self.make_pass(&mut known).await;
+            log_if_new(&mut last_error, result, "cannot examine the open transactions");
 
             let unfinished = known.values().filter(|seen| !seen.is_finished).count();
             metrics::record_sagas(Some((
@@ -69,7 +69,8 @@ impl Sweep<'_> {
                 known.values().map(|seen| seen.failing).sum(),
             )));
             // ZooKeeper lists all keys for each page.
-            sleep((PAUSE_FACTOR * clock::since(start)).clamp(PASS_PAUSE, PASS_PAUSE_MAX)).await;
+            sleep((PAUSE_TO_PASS_RATIO * clock::since(start)).clamp(PASS_PAUSE, PASS_PAUSE_MAX))
+                .await;
         }
     }
 
@@ -78,18 +79,18 @@ impl Sweep<'_> {
         loop {
             let result = self.shared.store.prune(self.retention).await;
             if !matches!(result, Ok(true)) {
-                report(&mut last_error, result.map(drop), "cannot delete old transactions");
+                log_if_new(&mut last_error, result.map(drop), "cannot delete old transactions");
                 sleep(PRUNE_INTERVAL.min(self.retention).max(PASS_PAUSE)).await;
             }
         }
     }
 
-    async fn pass(&self, known: &mut HashMap<String, Seen>) -> Result<(), Error> {
+    async fn make_pass(&self, known: &mut HashMap<String, LastSeen>) -> Result<(), Error> {
         let mut found = HashMap::new();
         let mut result = Ok(());
         let mut page = Page::new("", Page::LIMIT_MAX);
         loop {
-            let listed = self.shared.store.kv.list_names(OPEN, &page).await?;
+            let listed = self.shared.store.kv.list_names(OPEN_PREFIX, &page).await?;
 
             let visits =
                 listed.iter().map(|(id, revision)| self.visit(id, *revision, known.get(id)));
@@ -107,9 +108,14 @@ impl Sweep<'_> {
         result
     }
 
-    async fn visit(&self, id: &str, revision: u64, last: Option<&Seen>) -> Result<Seen, Error> {
+    async fn visit(
+        &self,
+        id: &str,
+        revision: u64,
+        last: Option<&LastSeen>,
+    ) -> Result<LastSeen, Error> {
         // Most transactions end before the next pass, and are never read here.
-        let Some(last) = last else { return Ok(Seen::default()) };
+        let Some(last) = last else { return Ok(LastSeen::default()) };
 
         let interval = RECHECK_INTERVAL.min(self.retention);
         let is_fresh = |(seen, time)| seen == revision && clock::since(time) < interval;
@@ -126,7 +132,7 @@ impl Sweep<'_> {
         };
 
         let examined = Some((revision, clock::now()));
-        Ok(Seen { examined, is_finished: failing.is_none(), failing: failing.unwrap_or(0) })
+        Ok(LastSeen { examined, is_finished: failing.is_none(), failing: failing.unwrap_or(0) })
     }
 
     /// Returns the number of its failing calls, or `None` if it is finished.
@@ -140,7 +146,7 @@ impl Sweep<'_> {
             if stored.is_archived() || !record.stays && !has_older_peer.load(Ordering::Relaxed) {
                 store.archive(id, &stored).await?;
             } else if end.saturating_add(self.retention) < unix_time() {
-                store.delete(OPEN, id, revision).await?;
+                store.delete(OPEN_PREFIX, id, revision).await?;
             }
             return Ok(None);
         }
@@ -155,7 +161,7 @@ impl Sweep<'_> {
 }
 
 /// Logs an error of work that is repeated, unless it is the same as the last.
-pub(super) fn report(last: &mut Option<String>, result: Result<(), Error>, what: &str) {
+pub(super) fn log_if_new(last: &mut Option<String>, result: Result<(), Error>, what: &str) {
     let message = result.as_ref().err().map(|error| error.message().to_owned());
     if let Some(error) = result.err().filter(|_| message != *last) {
         logging::warn!(%error, "{what}; retrying");

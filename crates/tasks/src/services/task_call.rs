@@ -6,31 +6,31 @@ use althing_work::queue::retry::{persist, persist_while_full};
 use althing_work::queue::{Message, Queue};
 use serde::{Deserialize, Serialize};
 
-use super::attempts::{Attempts, Event};
+use super::attempts::{AttemptEvent, Attempts};
 use super::machines::Call;
 use super::post::BatchSender;
 use super::record::Record;
 use super::request::Request;
 use crate::tasks::format;
-use crate::tasks::step::{Answer, TICKET_HEADER};
+use crate::tasks::step::{StepAnswer, TICKET_HEADER};
 
 /// Names one message of one call. It returns with the reply.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Ticket {
+pub(super) struct CallTicket {
     pub(super) id: String,
     pub(super) run: String,
     pub(super) call: Call,
     pub(super) serial: u32,
 }
 
-impl Ticket {
+impl CallTicket {
     pub(super) fn new(id: &str, record: &Record, attempts: Attempts) -> Self {
         let Attempts { call, serial, .. } = attempts;
         Self { id: id.to_owned(), run: record.run.clone(), call, serial }
     }
 
     /// Returns `None` if the message is no reply.
-    pub(super) fn of_reply(message: &Message) -> Option<(Self, Answer)> {
+    pub(super) fn of_reply(message: &Message) -> Option<(Self, StepAnswer)> {
         let ticket = serde_json::from_str(message.headers.get(TICKET_HEADER)?).ok()?;
         Some((ticket, serde_json::from_slice(&message.body).ok()?))
     }
@@ -41,24 +41,26 @@ impl Ticket {
         queue: &str,
         name: &str,
         Request { context, body, .. }: Request,
-    ) -> Result<Event, Error> {
+    ) -> Result<AttemptEvent, Error> {
         let fields = if body == "null" { "{}" } else { &body };
         let ticket = serde_json::to_string(self).expect("a ticket has a form in JSON");
 
-        let mut message = Message::new(format::call(name, fields)).id(self.message_id());
+        let mut message = Message::new(format::encode_call(name, fields)).id(self.message_id());
         message.headers = context.0;
         let message = message.header(TICKET_HEADER, ticket);
-        persist_while_full(|| post.send(queue, message.clone())).await.map(|()| Event::Sent)
+        persist_while_full(|| post.send(queue, message.clone())).await.map(|()| AttemptEvent::Sent)
     }
 
     /// Looks for the message after its time limit.
-    pub(super) async fn check_overdue(&self, queue: &Queue) -> Result<Event, Error> {
+    pub(super) async fn check_overdue(&self, queue: &Queue) -> Result<AttemptEvent, Error> {
         let id = self.message_id();
-        persist(|| queue.is_unfinished(&id)).await.map(|is_queued| Event::Overdue { is_queued })
+        persist(|| queue.is_unfinished(&id))
+            .await
+            .map(|is_queued| AttemptEvent::Overdue { is_queued })
     }
 
     /// Deletes the message, so that a step does not start long after its saga was undone.
-    pub(super) async fn withdraw(&self, queue: &Queue) {
+    pub(super) async fn delete_message(&self, queue: &Queue) {
         let id = self.message_id();
         if let Err(error) = persist(|| queue.cancel(&id)).await {
             logging::debug!(%error, id, "cannot withdraw a task");

@@ -21,15 +21,15 @@ use tokio::time::timeout;
 
 use super::FailingCall;
 use super::address::{Address, is_task};
-use super::attempts::{Attempts, Event};
+use super::attempts::{AttemptEvent, Attempts};
 use super::coordinator::Shared;
 use super::http::Http;
 use super::machines::Call;
 use super::record::{Record, is_undecodable, unix_time};
 use super::request::Request;
-use super::store::Stored;
-use super::task_call::Ticket;
-use crate::tasks::step::Answer;
+use super::store::StoredRecord;
+use super::task_call::CallTicket;
+use crate::tasks::step::StepAnswer;
 
 /// The interval at which a turn with a long call looks for the changes of others.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
@@ -38,13 +38,17 @@ const BUSY_SERVICE_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::fr
 /// The pause of a turn after an error of the engine.
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum events in one write. Each one replays the whole transaction.
-const EVENTS_MAX: usize = 32;
+const EVENTS_PER_WRITE_MAX: usize = 32;
 const DONE_BY_HAND: &str = "the step was done by hand, so its service may ignore the undo; settle \
                             the undo too, or retry this one saga to call the service";
 
 /// Handles one message. It is postponed for as long as the transaction has nothing to do.
-pub(super) async fn take(shared: &Shared, http: &Http, message: &Message) -> Result<(), Failure> {
-    let reply = Ticket::of_reply(message);
+pub(super) async fn handle_turn(
+    shared: &Shared,
+    http: &Http,
+    message: &Message,
+) -> Result<(), Failure> {
+    let reply = CallTicket::of_reply(message);
     let body = String::from_utf8_lossy(&message.body);
     let id = reply.as_ref().map_or(&*body, |(ticket, _)| &ticket.id);
     if super::check_id(id).is_err() {
@@ -74,7 +78,7 @@ struct Turn<'a> {
 /// The calls of a turn. Dropping one aborts it.
 #[derive(Default)]
 struct Calls<'a> {
-    running: Vec<(Attempts, BoxFuture<'a, Option<Event>>)>,
+    running: Vec<(Attempts, BoxFuture<'a, Option<AttemptEvent>>)>,
     busy_until: BusyUntil,
 }
 
@@ -84,22 +88,32 @@ type BusyUntil = BTreeMap<Call, Duration>;
 impl<'a> Turn<'a> {
     /// Advances the transaction, and makes its due calls. Returns the time until this message is
     /// needed again, or `None` if it is done.
-    async fn run(self, reply: Option<&(Ticket, Answer)>) -> Result<Option<Duration>, Error> {
+    async fn run(
+        self,
+        reply: Option<&(CallTicket, StepAnswer)>,
+    ) -> Result<Option<Duration>, Error> {
         let mut found = self.shared.store.load_named(self.id).await?;
         if let Some((ticket, answer)) = reply {
-            found = self.change(found, |record| self.apply_reply(record, ticket, answer)).await?;
+            found = self
+                .update_record(found, |record| self.apply_reply(record, ticket, answer))
+                .await?;
         }
 
         let mut calls = Calls::default();
         let mut events = Vec::new();
         loop {
             let busy_until = &calls.busy_until;
-            found = self.change(found, |record| self.progress(record, &events, busy_until)).await?;
-            let Some(stored) = found.as_mut().filter(|stored| self.owns(&stored.record)) else {
+            found = self
+                .update_record(found, |record| {
+                    self.apply_events_and_deadline(record, &events, busy_until)
+                })
+                .await?;
+            let Some(stored) = found.as_mut().filter(|stored| self.owns_record(&stored.record))
+            else {
                 return Ok(None);
             };
 
-            let due = stored.record.due();
+            let due = stored.record.due_calls();
             calls.running.retain(|(attempts, _)| due.contains(&attempts.call));
             self.withdraw_tasks(&mut stored.record, &due).await;
             if due.is_empty() && stored.record.is_finished() {
@@ -122,13 +136,13 @@ impl<'a> Turn<'a> {
         }
     }
 
-    fn owns(self, record: &Record) -> bool {
+    fn owns_record(self, record: &Record) -> bool {
         record.turn.as_deref() == self.message
     }
 
     /// Applies the reply of a task. Returns whether the record has changed.
-    fn apply_reply(self, record: &mut Record, ticket: &Ticket, answer: &Answer) -> bool {
-        let mut http_calls = record.due();
+    fn apply_reply(self, record: &mut Record, ticket: &CallTicket, answer: &StepAnswer) -> bool {
+        let mut http_calls = record.due_calls();
         http_calls.retain(|call| {
             let is_http = !record.address(*call).is_some_and(is_task);
             is_http && record.attempts_at(*call).until() <= unix_time()
@@ -137,12 +151,12 @@ impl<'a> Turn<'a> {
         let mut attempts = record.attempts_at(ticket.call);
         attempts.serial = ticket.serial;
         let is_current = record.run == ticket.run;
-        if !is_current || !record.apply(attempts, Event::Answered(answer.clone())) {
+        if !is_current || !record.apply_event(attempts, AttemptEvent::Answered(answer.clone())) {
             return false;
         }
 
         // A new holder would repeat an HTTP call that the present one still awaits.
-        let awaits_http = record.due().iter().any(|call| http_calls.contains(call));
+        let awaits_http = record.due_calls().iter().any(|call| http_calls.contains(call));
         if !awaits_http {
             record.turn = self.message.map(str::to_owned);
         }
@@ -150,35 +164,35 @@ impl<'a> Turn<'a> {
     }
 
     /// Applies the events and the deadline. Returns whether the record has changed.
-    fn progress(
+    fn apply_events_and_deadline(
         self,
         record: &mut Record,
-        events: &[(Attempts, Event)],
+        events: &[(Attempts, AttemptEvent)],
         busy_until: &BusyUntil,
     ) -> bool {
-        if !self.owns(record) {
+        if !self.owns_record(record) {
             return false;
         }
 
         let mut is_changed = false;
         for (seen, event) in events {
-            is_changed |= record.apply(*seen, event.clone());
+            is_changed |= record.apply_event(*seen, event.clone());
         }
 
         if record.has_expired() {
             record.expire();
             return true;
         }
-        record.track_pivot(self.token, |record, call| start_of(record, call, busy_until))
+        record.track_pivot(self.token, |record, call| earliest_start(record, call, busy_until))
             || is_changed
     }
 
     /// Stores a change, and repeats it on the newer record after a conflict.
-    async fn change(
+    async fn update_record(
         self,
-        mut found: Option<Stored>,
+        mut found: Option<StoredRecord>,
         change: impl Fn(&mut Record) -> bool,
-    ) -> Result<Option<Stored>, Error> {
+    ) -> Result<Option<StoredRecord>, Error> {
         let store = &self.shared.store;
         while let Some(stored) = &mut found {
             let trouble = stored.record.trouble.clone();
@@ -199,22 +213,26 @@ impl<'a> Turn<'a> {
     /// Starts the calls whose time has come. Returns the time until the next, or the deadline.
     fn start_calls(self, record: &Record, due: &[Call], calls: &mut Calls<'a>) -> Duration {
         let now = unix_time();
-        let mut next = record.expiry().unwrap_or(Duration::MAX);
+        let mut next = record.cancel_deadline().unwrap_or(Duration::MAX);
 
         for call in due {
             let attempts = record.attempts_at(*call);
-            let start = start_of(record, *call, &calls.busy_until);
+            let start = earliest_start(record, *call, &calls.busy_until);
             if start > now || !record.may_start(self.token, *call) {
                 next = next.min(start);
             } else if !calls.running.iter().any(|(running, _)| running.call == *call) {
-                calls.running.push((attempts, self.attempt(record, attempts)));
+                calls.running.push((attempts, self.start_attempt(record, attempts)));
             }
         }
         next.saturating_sub(now)
     }
 
-    fn attempt(self, record: &Record, attempts: Attempts) -> BoxFuture<'a, Option<Event>> {
-        let failed = |error| Some(Event::Answered(Answer::Failed(error)));
+    fn start_attempt(
+        self,
+        record: &Record,
+        attempts: Attempts,
+    ) -> BoxFuture<'a, Option<AttemptEvent>> {
+        let failed = |error| Some(AttemptEvent::Answered(StepAnswer::Failed(error)));
 
         let request = Request::new(self.id, record, attempts.call);
         match address_of(record, attempts.call) {
@@ -223,7 +241,7 @@ impl<'a> Turn<'a> {
             }
             Ok(Address::Http(url)) => self.http.call(url, attempts.call.0, request).boxed(),
             Ok(Address::Task { queue, name }) => {
-                let ticket = Ticket::new(self.id, record, attempts);
+                let ticket = CallTicket::new(self.id, record, attempts);
                 Box::pin(async move {
                     let event = if attempts.is_sent {
                         ticket.check_overdue(&Queue::new(&self.shared.client, &queue)).await
@@ -240,13 +258,13 @@ impl<'a> Turn<'a> {
     async fn withdraw_tasks(self, record: &mut Record, due: &[Call]) {
         for (address, attempts) in record.take_abandoned(due) {
             if let Ok(Address::Task { queue, .. }) = Address::parse(&address) {
-                let ticket = Ticket::new(self.id, record, attempts);
-                Box::pin(ticket.withdraw(&Queue::new(&self.shared.client, &queue))).await;
+                let ticket = CallTicket::new(self.id, record, attempts);
+                Box::pin(ticket.delete_message(&Queue::new(&self.shared.client, &queue))).await;
             }
         }
     }
 
-    async fn finish(self, stored: &Stored) -> Result<Option<Duration>, Error> {
+    async fn finish(self, stored: &StoredRecord) -> Result<Option<Duration>, Error> {
         let Shared { store, waiters, has_older_peer, .. } = self.shared;
         waiters.notify(self.id, &stored.record);
 
@@ -259,7 +277,7 @@ impl<'a> Turn<'a> {
     fn log_trouble(self, record: &Record, before: &[FailingCall]) {
         let transaction = self.id;
         let service = |failing: &FailingCall| {
-            address_of(record, failing.call()).ok().map(|address| address.service())
+            address_of(record, failing.call()).ok().map(|address| address.service_name())
         };
 
         for call in record.trouble.iter().filter(|call| !before.contains(call)) {
@@ -280,12 +298,12 @@ impl<'a> Turn<'a> {
 
 impl Calls<'_> {
     /// Waits until a call ends. A cancelled wait loses no event.
-    async fn next_events(&mut self) -> Vec<(Attempts, Event)> {
+    async fn next_events(&mut self) -> Vec<(Attempts, AttemptEvent)> {
         poll_fn(|context| {
             let count = self.running.len();
             let mut events = Vec::new();
             self.running.retain_mut(|(seen, call)| {
-                match (events.len() < EVENTS_MAX).then(|| call.poll_unpin(context)) {
+                match (events.len() < EVENTS_PER_WRITE_MAX).then(|| call.poll_unpin(context)) {
                     Some(Poll::Ready(Some(event))) => events.push((*seen, event)),
                     Some(Poll::Ready(None)) => {
                         let until = unix_time() + rand::random_range(BUSY_SERVICE_PAUSE);
@@ -302,7 +320,7 @@ impl Calls<'_> {
 }
 
 /// Returns the earliest Unix time at which a call may start.
-fn start_of(record: &Record, call: Call, busy_until: &BusyUntil) -> Duration {
+fn earliest_start(record: &Record, call: Call, busy_until: &BusyUntil) -> Duration {
     record.attempts_at(call).until().max(busy_until.get(&call).copied().unwrap_or_default())
 }
 

@@ -17,10 +17,11 @@ use super::record::Record;
 use super::{Coordinator, Plan, Status, check_id};
 
 /// The pauses between two reads.
-const POLL: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+const POLL_PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 /// The pauses in a process whose own coordinator has reported the last outcome. Reads are only a
 /// fallback there.
-const SLOW_POLL: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_millis(500));
+const SLOW_POLL_PAUSES: Backoff =
+    Backoff::new(Duration::from_millis(200), Duration::from_millis(500));
 
 impl Coordinator {
     /// [Starts](Self::start) a saga, and [waits](Self::wait) for it.
@@ -36,7 +37,9 @@ impl Coordinator {
     ) -> Result<Status, Error> {
         let waiter = self.0.waiters.add(id);
         let run = self.start_run(id, plan).await?;
-        self.follow(&waiter, limit, Some(run)).await?.ok_or_else(|| super::unknown_id(id))
+        self.poll_until_finished(&waiter, limit, Some(run))
+            .await?
+            .ok_or_else(|| super::unknown_id(id))
     }
 
     /// Returns the status once the transaction is finished, or after `limit`. It also waits for one
@@ -48,17 +51,17 @@ impl Coordinator {
     #[compile_once]
     pub async fn wait(&self, id: &str, limit: Duration) -> Result<Option<Status>, Error> {
         check_id(id)?;
-        self.follow(&self.0.waiters.add(id), limit, None).await
+        self.poll_until_finished(&self.0.waiters.add(id), limit, None).await
     }
 
     /// Like [`Self::status`], but fails if the saga is not the one that this client has sent.
     async fn status_if_own(&self, id: &str) -> Result<Option<Status>, Error> {
         let Some(stored) = self.0.store.load(id).await? else { return Ok(None) };
-        self.0.sent.check(id, &stored.record)?;
+        self.0.sent.check_same_plan(id, &stored.record)?;
         Ok(Some(Status::new(id, &stored.record)))
     }
 
-    async fn follow(
+    async fn poll_until_finished(
         &self,
         waiter: &Waiter<'_>,
         limit: Duration,
@@ -66,7 +69,8 @@ impl Coordinator {
     ) -> Result<Option<Status>, Error> {
         let was_notified = &self.0.waiters.was_notified;
         let start = clock::now();
-        let mut poll = if was_notified.load(Ordering::Relaxed) { SLOW_POLL } else { POLL };
+        let mut poll =
+            if was_notified.load(Ordering::Relaxed) { SLOW_POLL_PAUSES } else { POLL_PAUSES };
         let mut pause = if run.is_none() { Duration::ZERO } else { poll.next_pause().min(limit) };
 
         loop {

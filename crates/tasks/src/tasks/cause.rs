@@ -6,9 +6,9 @@ use std::fmt;
 use althing_work::queue::{Peeked, headline};
 
 use super::describe;
-use super::registry::UNKNOWN_TASK;
+use super::registry::UNKNOWN_TASK_REASON;
 
-const NO_RECORD: &str = "no error is recorded, as after a crash of the worker";
+const NO_RECORDED_ERROR: &str = "no error is recorded, as after a crash of the worker";
 
 /// Why an attempt has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ impl Cause {
     /// Reads the reason of a failure.
     pub fn new(task: Option<String>, reason: &str) -> Self {
         let headline = headline(reason);
-        Self { task, kind: kind(&headline), headline }
+        Self { task, kind: error_kind(&headline), headline }
     }
 
     /// Returns the cause of the last failure of a message that has had one.
@@ -34,12 +34,12 @@ impl Cause {
         let task = peeked.attempt.as_ref().and_then(|attempt| attempt.task.clone());
         let task = task.or_else(|| Some(describe(&peeked.message.body)?.0));
         let error = peeked.attempt.as_ref().and_then(|attempt| attempt.error.as_deref());
-        Self::new(task, peeked.reason.as_deref().or(error).unwrap_or(NO_RECORD))
+        Self::new(task, peeked.reason.as_deref().or(error).unwrap_or(NO_RECORDED_ERROR))
     }
 
     /// Returns whether a worker has left the message to others, because it lacks the task.
     pub fn is_unknown_task(&self) -> bool {
-        self.headline.starts_with(UNKNOWN_TASK)
+        self.headline.starts_with(UNKNOWN_TASK_REASON)
     }
 
     /// Groups items by the task and the kind of their cause. The largest group comes first.
@@ -65,7 +65,7 @@ impl fmt::Display for Cause {
 }
 
 /// Returns the name of the error's type, or else the headline with its variable parts masked.
-fn kind(headline: &str) -> String {
+fn error_kind(headline: &str) -> String {
     let start = headline.split(": ").next().unwrap_or_default();
     let name = start.rsplit('.').next().unwrap_or_default();
     // `Error` and `Exception` alone say nothing, so a type has a capital after a small letter.

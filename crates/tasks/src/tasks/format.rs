@@ -13,11 +13,11 @@ use serde_json::value::RawValue;
 use super::Task;
 use super::finite::RequireFinite;
 
-const TOO_MANY: &str = "too many arguments have no name";
+const TOO_MANY_ARGUMENTS: &str = "too many arguments have no name";
 
 /// A task whose arguments are not decoded yet.
 #[derive(Deserialize)]
-pub(super) struct Call<'a> {
+pub(super) struct UndecodedTask<'a> {
     #[serde(borrow)]
     pub(super) task: Cow<'a, str>,
     #[serde(borrow)]
@@ -28,7 +28,7 @@ pub(super) struct Call<'a> {
 
 /// Returns the name of the task in a message's body, and its arguments as in `7, to="a"`.
 pub fn describe(body: &[u8]) -> Option<(String, String)> {
-    let Call { task, args, kwargs } = serde_json::from_slice(body).ok()?;
+    let UndecodedTask { task, args, kwargs } = serde_json::from_slice(body).ok()?;
     let named = BTreeMap::<String, &RawValue>::deserialize(kwargs).ok()?;
     let named = named.iter().map(|(name, value)| format!("{name}={value}"));
     let arguments = Vec::from_iter(args.iter().map(ToString::to_string).chain(named));
@@ -36,16 +36,16 @@ pub fn describe(body: &[u8]) -> Option<(String, String)> {
 }
 
 pub(super) fn encode<T: Task>(task: &T) -> Result<String, Error> {
-    fields(task).map(|fields| call(T::NAME, &fields))
+    arguments_as_json(task).map(|fields| encode_call(T::NAME, &fields))
 }
 
 /// Returns the body of the task `name`, whose arguments are the JSON object `fields`.
-pub(crate) fn call(name: &str, fields: &str) -> String {
+pub(crate) fn encode_call(name: &str, fields: &str) -> String {
     let name = serde_json::Value::from(name);
     format!(r#"{{"task":{name},"args":[],"kwargs":{fields}}}"#)
 }
 
-pub(crate) fn fields<T: Task>(task: &T) -> Result<String, Error> {
+pub(crate) fn arguments_as_json<T: Task>(task: &T) -> Result<String, Error> {
     let invalid = |fault| Error::new(ErrorKind::Input, format!("the task `{}` {fault}", T::NAME));
     let json = serde_json::to_string(task)
         .map_err(|error| invalid("has no form in JSON").with_source(error))?;
@@ -63,16 +63,16 @@ pub(crate) fn fields<T: Task>(task: &T) -> Result<String, Error> {
 }
 
 pub(super) fn decode<T: Task>(body: &[u8]) -> serde_json::Result<T> {
-    T::deserialize(serde_json::from_slice::<Call<'_>>(body)?)
+    T::deserialize(serde_json::from_slice::<UndecodedTask<'_>>(body)?)
 }
 
 /// Binds the arguments as Python does: those without a name are the first fields.
-impl<'de> Deserializer<'de> for Call<'de> {
+impl<'de> Deserializer<'de> for UndecodedTask<'de> {
     type Error = serde_json::Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> serde_json::Result<V::Value> {
         if !self.args.is_empty() {
-            return Err(Self::Error::custom(TOO_MANY));
+            return Err(Self::Error::custom(TOO_MANY_ARGUMENTS));
         }
         self.kwargs.deserialize_map(visitor)
     }
@@ -155,7 +155,7 @@ impl<'de, U: MapAccess<'de>, N: MapAccess<'de, Error = U::Error>> MapAccess<'de>
         // A struct skips the value of a position for which it has no field.
         let is_skipped = type_name::<S::Value>() == type_name::<IgnoredAny>();
         match &mut self.unnamed {
-            Some(_) if is_skipped => Err(U::Error::custom(TOO_MANY)),
+            Some(_) if is_skipped => Err(U::Error::custom(TOO_MANY_ARGUMENTS)),
             Some(unnamed) => unnamed.next_value_seed(seed),
             None => self.named.next_value_seed(seed),
         }

@@ -17,7 +17,8 @@ use althing_work::queue::Message;
 use super::{Sending, Tasks};
 
 /// The intervals at which a worker looks for an outbox that does not exist yet.
-const SEARCH_PAUSE: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
+const OUTBOX_SEARCH_PAUSES: Backoff =
+    Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
 impl Tasks {
     /// Creates the tables of the [outbox] and the inbox in the engine's database, if they are
@@ -58,7 +59,7 @@ impl Tasks {
     #[compile_once]
     async fn relay(&self) -> Infallible {
         let Ok(outbox) = Outbox::of(&self.client).await else { return pending().await };
-        let mut backoff = SEARCH_PAUSE;
+        let mut backoff = OUTBOX_SEARCH_PAUSES;
         let mut has_warned = false;
         loop {
             match outbox.relay_of_queue(&self.client, &self.name).await {

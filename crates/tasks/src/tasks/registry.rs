@@ -11,33 +11,34 @@ use althing_work::queue::operating::nearest;
 use althing_work::queue::{Consumer, ConsumerBuilder, Delivery, KnownTasks, Policy};
 use althing_work::work::{Attempt, Consuming, Failure};
 
-use super::format::Call;
+use super::format::UndecodedTask;
 use super::step;
 
 /// The start of the reason for which a worker leaves a task to others.
-pub(super) const UNKNOWN_TASK: &str = "the worker has no task";
+pub(super) const UNKNOWN_TASK_REASON: &str = "the worker has no task";
 /// The shortest and the longest time after which an unknown task returns.
-const UNKNOWN_DELAY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(300));
+const UNKNOWN_TASK_DELAYS: (Duration, Duration) =
+    (Duration::from_secs(5), Duration::from_secs(300));
 /// The time between the returns of two unknown tasks, so that many do not keep the engine busy.
-const UNKNOWN_SPACING: Duration = Duration::from_millis(10);
+const UNKNOWN_TASK_SPACING: Duration = Duration::from_millis(10);
 /// Maximum number of unknown names that a worker logs.
-const WARNINGS_MAX: usize = 100;
+const WARNED_NAMES_MAX: usize = 100;
 
 /// The known tasks by name, each with a value for its handler.
 #[derive(Debug)]
 pub struct Registry<T> {
-    tasks: BTreeMap<Arc<str>, Known<T>>,
-    unknown: Mutex<Unknown>,
+    tasks: BTreeMap<Arc<str>, RegisteredTask<T>>,
+    unknown: Mutex<UnknownTasks>,
 }
 
 #[derive(Debug)]
-struct Known<T> {
+struct RegisteredTask<T> {
     rules: Policy,
     value: T,
 }
 
 #[derive(Debug, Default)]
-struct Unknown {
+struct UnknownTasks {
     logged: BTreeSet<String>,
     /// When the last postponed task returns, by [`clock::now`].
     last_return: Duration,
@@ -54,7 +55,7 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
     pub fn add(&mut self, name: &str, rules: Policy, value: T) -> Result<(), Error> {
         let fault = if rules.attempts == Some(0) {
             "needs at least one attempt"
-        } else if self.tasks.insert(name.into(), Known { rules, value }).is_some() {
+        } else if self.tasks.insert(name.into(), RegisteredTask { rules, value }).is_some() {
             "has two handlers"
         } else {
             return Ok(());
@@ -78,7 +79,9 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
         let consumer = builder.attempts(most).start().await?;
         consumer.set_known_tasks(KnownTasks {
             names: self.tasks.keys().cloned().collect(),
-            name_in: |body| Some(serde_json::from_slice::<Call<'_>>(body).ok()?.task.into()),
+            name_in: |body| {
+                Some(serde_json::from_slice::<UndecodedTask<'_>>(body).ok()?.task.into())
+            },
         });
         Ok(consumer)
     }
@@ -105,7 +108,7 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
     }
 
     fn admit(&self, delivery: &mut Delivery) -> Result<T, Failure> {
-        let call: Call<'_> = serde_json::from_slice(delivery.body())
+        let call: UndecodedTask<'_> = serde_json::from_slice(delivery.body())
             .map_err(|_| Failure::reject("the message is no task"))?;
 
         let Some((name, task)) = self.tasks.get_key_value(&*call.task) else {
@@ -127,16 +130,16 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
     fn postpone_unknown(&self, name: &str) -> Failure {
         let near = nearest(name, self.tasks.keys().map(|known| &**known));
         let hint = near.map(|near| format!(" (it has `{near}`)")).unwrap_or_default();
-        let reason = format!("{UNKNOWN_TASK} `{}`{hint}", name.escape_debug());
+        let reason = format!("{UNKNOWN_TASK_REASON} `{}`{hint}", name.escape_debug());
 
         let mut unknown = self.unknown.lock();
-        if unknown.logged.len() < WARNINGS_MAX && unknown.logged.insert(name.to_owned()) {
+        if unknown.logged.len() < WARNED_NAMES_MAX && unknown.logged.insert(name.to_owned()) {
             logging::warn!("{reason}; such tasks wait for another worker");
         }
 
         let now = clock::now();
-        let spaced = (unknown.last_return + UNKNOWN_SPACING).saturating_sub(now);
-        let delay = spaced.clamp(UNKNOWN_DELAY.0, UNKNOWN_DELAY.1);
+        let spaced = (unknown.last_return + UNKNOWN_TASK_SPACING).saturating_sub(now);
+        let delay = spaced.clamp(UNKNOWN_TASK_DELAYS.0, UNKNOWN_TASK_DELAYS.1);
         unknown.last_return = now + delay;
         Failure::postpone(delay, reason)
     }

@@ -20,7 +20,7 @@ pub(crate) const RESULT_BYTES_MAX: usize = 64 << 10;
 /// How an attempt at a step has ended. Its JSON form is the body of a reply.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Answer {
+pub(crate) enum StepAnswer {
     Done(Option<Box<RawValue>>),
     Refused(String),
     /// It may or may not have taken effect.
@@ -42,13 +42,15 @@ pub(super) fn run<F: Future<Output = Result<(), Failure>>, H: FnOnce(Attempt) ->
     async move {
         let result = handler(attempt).await;
         match step {
-            Some((turns, ticket, attempt)) => Box::pin(reply(turns, ticket, attempt, result)).await,
+            Some((turns, ticket, attempt)) => {
+                Box::pin(send_reply(turns, ticket, attempt, result)).await
+            }
             None => result,
         }
     }
 }
 
-async fn reply(
+async fn send_reply(
     turns: Queue,
     ticket: String,
     attempt: Attempt,
@@ -57,13 +59,13 @@ async fn reply(
     let answer = match result {
         Ok(()) => {
             let result = attempt.take_step_result();
-            Answer::Done(result.filter(|json| json.get().len() <= RESULT_BYTES_MAX))
+            StepAnswer::Done(result.filter(|json| json.get().len() <= RESULT_BYTES_MAX))
         }
         // The worker gives an interrupted task back to its queue.
         Err(failure) if attempt.interrupt().ending().is_some() => return Err(failure),
         Err(failure) => match failure.next_action() {
-            Next::Reject => Answer::Refused(storable_reason(&failure)),
-            Next::Retry(_) => Answer::Failed(storable_reason(&failure)),
+            Next::Reject => StepAnswer::Refused(storable_reason(&failure)),
+            Next::Retry(_) => StepAnswer::Failed(storable_reason(&failure)),
             Next::Postpone(_) | Next::Release => return Err(failure),
         },
     };

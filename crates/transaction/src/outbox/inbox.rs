@@ -41,7 +41,7 @@ impl Inbox {
         mut transaction: E,
         message: &Message,
     ) -> Result<bool, Error> {
-        let consumer = self.consumer()?;
+        let consumer = self.consumer_name()?;
         let id = id_of(message)?;
         let parameters = [Parameter::Text(Some(&consumer)), Parameter::Text(Some(id))];
         transaction.check_in_sync().await?;
@@ -60,7 +60,7 @@ impl Inbox {
         transaction: &rusqlite::Connection,
         message: &Message,
     ) -> Result<bool, Error> {
-        let consumer = self.consumer()?;
+        let consumer = self.consumer_name()?;
         let id = id_of(message)?;
         let parameters = [Parameter::Text(Some(&consumer)), Parameter::Text(Some(id))];
         let insert = insert(Dialect::Sqlite);
@@ -81,7 +81,7 @@ impl Inbox {
         mut connection: E,
         age: Duration,
     ) -> Result<u64, Error> {
-        let consumer = self.consumer()?;
+        let consumer = self.consumer_name()?;
         let mut total = 0;
         let parameters = forget_parameters(&consumer, age);
         loop {
@@ -103,7 +103,7 @@ impl Inbox {
         connection: &rusqlite::Connection,
         age: Duration,
     ) -> Result<u64, Error> {
-        let consumer = self.consumer()?;
+        let consumer = self.consumer_name()?;
         let mut total = 0;
         let delete = Dialect::Sqlite.forget();
         let parameters = forget_parameters(&consumer, age);
@@ -116,7 +116,7 @@ impl Inbox {
         }
     }
 
-    fn consumer(&self) -> Result<String, Error> {
+    fn consumer_name(&self) -> Result<String, Error> {
         self.name.as_ref().map(GroupName::to_string).map_err(Clone::clone)
     }
 

@@ -11,12 +11,12 @@ use althing_engine_api::{Error, clock};
 use althing_engines_sql::outbox::{Pending, Table};
 
 /// A read is slow if it takes this much longer than the probe for a new row.
-const SLOW: Duration = Duration::from_millis(3);
+const SLOW_READ_EXCESS: Duration = Duration::from_millis(3);
 /// The pause between two slow reads: as a multiple of that extra time, and at most.
-const PAUSE: (u32, Duration) = (200, Duration::from_secs(5));
+const SLOW_READ_PAUSE: (u32, Duration) = (200, Duration::from_secs(5));
 
 #[derive(Default)]
-pub(super) struct Mark {
+pub(super) struct ReadMark {
     newest: i64,
     /// When the last read has ended, and how long it took, if it found nothing.
     empty_read: Option<(Duration, Duration)>,
@@ -25,7 +25,7 @@ pub(super) struct Mark {
     probe_took: Duration,
 }
 
-impl Mark {
+impl ReadMark {
     pub(super) fn note_rows(&mut self, rows: &[Pending]) {
         // After a failover, the numbers can start lower.
         self.newest = rows.last().map_or(self.newest, |row| row.sequence);
@@ -47,7 +47,9 @@ impl Mark {
         let Some((end, took)) = self.empty_read else { return Ok(false) };
         let extra = took.saturating_sub(self.probe_took);
 
-        if extra < SLOW || clock::since(end) > (extra * PAUSE.0).min(PAUSE.1) {
+        if extra < SLOW_READ_EXCESS
+            || clock::since(end) > (extra * SLOW_READ_PAUSE.0).min(SLOW_READ_PAUSE.1)
+        {
             // A probe can be slow by chance too.
             self.probe_took = self.probe_took.mul_f64(0.9);
             return Ok(false);

@@ -227,7 +227,7 @@ impl Outbox {
         let guarantees = Queue::new(client, queue).guarantees().await?.clone();
         let table = self.table.clone().for_store(&self.url);
         let relay = Relay::new(table, client.clone(), relays, client.clone(), guarantees);
-        Ok(Some(relay.only(queue)))
+        Ok(Some(relay.only_for_queue(queue)))
     }
 }
 

@@ -12,21 +12,21 @@ use althing_engine_api::backoff::Backoff;
 use althing_engine_api::{Error, ErrorKind, clock};
 
 /// The first and the longest pause before a queue is tried again.
-const PAUSE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+const RETRY_PAUSE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 /// After this many rows without a failure, a queue gets batches again.
 const RECOVERY_ROWS: usize = 2000;
 /// Maximum size of the report to other programs.
 const REPORT_BYTES_MAX: usize = 4000;
 
 #[derive(Debug, Default)]
-pub(super) struct Obstacles {
-    queues: BTreeMap<String, Obstacle>,
+pub(super) struct BlockedQueues {
+    queues: BTreeMap<String, BlockedQueue>,
     /// The latest error that says that this relay cannot reach the destination.
     pub(super) outage: Option<Error>,
 }
 
 #[derive(Debug)]
-struct Obstacle {
+struct BlockedQueue {
     /// `None` while the queue takes rows again.
     reason: Option<String>,
     failing: Option<Failing>,
@@ -37,7 +37,7 @@ struct Obstacle {
     rows_until_batches: usize,
 }
 
-impl Obstacles {
+impl BlockedQueues {
     pub(super) fn queues(&self) -> Vec<&str> {
         self.queues.keys().map(String::as_str).collect()
     }
@@ -57,10 +57,10 @@ impl Obstacles {
     }
 
     pub(super) fn record_failure(&mut self, queue: &str, error: &Error) {
-        let new = Obstacle {
+        let new = BlockedQueue {
             reason: None,
             failing: None,
-            pause: PAUSE,
+            pause: RETRY_PAUSE,
             due: Duration::ZERO,
             rows_until_batches: 0,
         };
@@ -85,7 +85,7 @@ impl Obstacles {
     /// Records that `queue` has taken `rows`. Zero means that it has none left.
     pub(super) fn record_success(&mut self, queue: &str, rows: usize) {
         let Some(obstacle) = self.queues.get_mut(queue) else { return };
-        (obstacle.reason, obstacle.pause) = (None, PAUSE);
+        (obstacle.reason, obstacle.pause) = (None, RETRY_PAUSE);
         obstacle.failing = None;
         obstacle.rows_until_batches = obstacle.rows_until_batches.saturating_sub(rows);
         if rows == 0 || obstacle.rows_until_batches == 0 {
@@ -97,7 +97,7 @@ impl Obstacles {
     /// Returns a line with the queue and the reason for each that fits.
     pub(super) fn encode(&self) -> String {
         let mut report = String::new();
-        for (queue, Obstacle { reason, .. }) in &self.queues {
+        for (queue, BlockedQueue { reason, .. }) in &self.queues {
             let line =
                 reason.as_ref().map(|reason| format!("{queue} {}\n", reason.replace('\n', " ")));
             report.extend(line.filter(|line| report.len() + line.len() <= REPORT_BYTES_MAX));

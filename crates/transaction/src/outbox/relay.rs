@@ -25,11 +25,11 @@ use althing_work::queue::telemetry::Series;
 use althing_work::queue::{Message, Queue, QueueGuarantees, check_message};
 use tokio::time::{sleep, timeout};
 
-use super::mark::Mark;
-use super::obstacles::Obstacles;
+use super::mark::ReadMark;
+use super::obstacles::BlockedQueues;
 
 /// The first pause while the outbox is empty.
-const POLL_FIRST: Duration = Duration::from_millis(2);
+const FIRST_POLL_PAUSE: Duration = Duration::from_millis(2);
 /// The default of the longest such pause, without and with a trigger that notifies.
 const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 /// The first and the longest pause after an error.
@@ -61,8 +61,8 @@ struct Progress {
     retry_pause: Backoff,
     /// The queues of the last batch, whose gauges are not zero.
     queues: Vec<String>,
-    obstacles: Obstacles,
-    mark: Mark,
+    obstacles: BlockedQueues,
+    mark: ReadMark,
     failing: Option<Failing>,
 }
 
@@ -88,7 +88,7 @@ impl Relay {
         }
     }
 
-    pub(super) fn only(self, queue: &str) -> Self {
+    pub(super) fn only_for_queue(self, queue: &str) -> Self {
         Self { only: Some(queue.to_owned()), ..self }
     }
 
@@ -114,8 +114,8 @@ impl Relay {
         let mut progress = Progress {
             retry_pause: RETRY_PAUSE,
             queues: Vec::new(),
-            obstacles: Obstacles::default(),
-            mark: Mark::default(),
+            obstacles: BlockedQueues::default(),
+            mark: ReadMark::default(),
             failing: None,
         };
 
@@ -146,9 +146,9 @@ impl Relay {
         let has_trigger = self.table.has_trigger().await?;
         let membership = self.relays.join("").lease(self.lease).await?;
 
-        let mut share = self.share(&membership).await?;
+        let mut share = self.own_share_of_rows(&membership).await?;
         let mut shared_at = clock::now();
-        let mut pause = POLL_FIRST;
+        let mut pause = FIRST_POLL_PAUSE;
         let mut report = String::new();
         let mut ahead = None;
 
@@ -164,7 +164,8 @@ impl Relay {
             progress.failing = None;
 
             if clock::since(shared_at) > if is_busy { SHARE_INTERVAL.0 } else { SHARE_INTERVAL.1 } {
-                let previous = std::mem::replace(&mut share, self.share(&membership).await?);
+                let previous =
+                    std::mem::replace(&mut share, self.own_share_of_rows(&membership).await?);
                 ahead.take_if(|_| share != previous);
                 shared_at = clock::now();
             }
@@ -176,7 +177,7 @@ impl Relay {
 
             if is_busy {
                 progress.mark.expect_rows();
-                pause = POLL_FIRST;
+                pause = FIRST_POLL_PAUSE;
                 continue;
             }
 
@@ -249,7 +250,11 @@ impl Relay {
         Ok(is_busy)
     }
 
-    async fn send_batch(&self, rows: Vec<Pending>, obstacles: &mut Obstacles) -> Result<(), Error> {
+    async fn send_batch(
+        &self,
+        rows: Vec<Pending>,
+        obstacles: &mut BlockedQueues,
+    ) -> Result<(), Error> {
         let mut relayed = Vec::new();
         for (queue, (mut sequences, messages)) in self.group_by_queue(rows).await? {
             if let Err(error) = Queue::new(&self.destination, &queue).send_all(messages).await {
@@ -263,7 +268,7 @@ impl Relay {
         self.table.delete(&relayed).await
     }
 
-    async fn share(&self, membership: &Guard) -> Result<Share, Error> {
+    async fn own_share_of_rows(&self, membership: &Guard) -> Result<Share, Error> {
         let members = self.relays.members().await?;
         let own = (0..).zip(&members).find(|(_, member)| member.token == membership.token());
         let (index, _) =
@@ -295,7 +300,7 @@ impl Relay {
         &self,
         queue: &str,
         rows: Vec<Pending>,
-        obstacles: &mut Obstacles,
+        obstacles: &mut BlockedQueues,
     ) -> Result<bool, Error> {
         let mut handled = rows.len();
         let start = clock::now();

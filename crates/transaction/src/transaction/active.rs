@@ -21,7 +21,7 @@ pub(super) struct ActiveTransactions {
 
 /// The transaction numbers of one run that may be in progress: those listed, and all after the
 /// last. An outdated value is safe to use, because a transaction that has ended never resumes.
-pub(super) struct Progress(Vec<u64>);
+pub(super) struct ActiveNumbers(Vec<u64>);
 
 impl ActiveTransactions {
     pub(super) fn new() -> Self {
@@ -35,13 +35,13 @@ impl ActiveTransactions {
         id
     }
 
-    pub(super) fn progress(&self, run: u64) -> Progress {
+    pub(super) fn active_numbers(&self, run: u64) -> ActiveNumbers {
         let active = self.by_id.keys().filter(|id| id.run == run).map(|id| id.number);
-        Progress(active.chain([self.next]).take(Progress::NUMBERS_MAX).collect())
+        ActiveNumbers(active.chain([self.next]).take(ActiveNumbers::NUMBERS_MAX).collect())
     }
 }
 
-impl Progress {
+impl ActiveNumbers {
     const NUMBERS_MAX: usize = 256;
 
     pub(super) fn parse(text: &str) -> Option<Self> {
@@ -53,7 +53,7 @@ impl Progress {
     }
 }
 
-impl fmt::Display for Progress {
+impl fmt::Display for ActiveNumbers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&Vec::from_iter(self.0.iter().map(u64::to_string)).join(","))
     }

@@ -14,21 +14,21 @@ use super::connection::StatementError;
 use super::database::Resolver;
 use super::log::DecisionLog;
 
-pub(super) struct Bindings {
+pub(super) struct DatabaseBindings {
     /// Retries use the same one, so that they add no further markers.
     token: String,
     /// Whether the last attempt to bind a name has succeeded.
     attempts: Mutex<BTreeMap<String, bool>>,
 }
 
-impl Bindings {
+impl DatabaseBindings {
     pub(super) fn new() -> Self {
         Self { token: format!("{:016x}", rand::random::<u64>()), attempts: Mutex::default() }
     }
 
     /// Ties the name to this database, which is safe only while no branch is in doubt. A failure
     /// stops nothing, because a standby takes part too.
-    pub(super) async fn ensure(&self, log: &dyn DecisionLog, database: &dyn Resolver) {
+    pub(super) async fn bind_name(&self, log: &dyn DecisionLog, database: &dyn Resolver) {
         let name = database.name();
         if self.attempts.lock().get(name) == Some(&true) {
             return;
@@ -43,7 +43,10 @@ impl Bindings {
 }
 
 /// Fails if the log knows another database under this name.
-pub(super) async fn check(log: &dyn DecisionLog, database: &dyn Resolver) -> Result<(), Error> {
+pub(super) async fn check_binding(
+    log: &dyn DecisionLog,
+    database: &dyn Resolver,
+) -> Result<(), Error> {
     if is_bound_database(log, database).await? != Some(false) {
         return Ok(());
     }
@@ -60,25 +63,25 @@ async fn is_bound_database(
     database: &dyn Resolver,
 ) -> Result<Option<bool>, Error> {
     let Some(token) = log.binding(database.name()).await? else { return Ok(None) };
-    let found = database.has_lasting_marker(&marker(log, database, &token)).await;
-    found.map(Some).map_err(|error| unusable(database, &error))
+    let found = database.has_lasting_marker(&binding_marker(log, database, &token)).await;
+    found.map(Some).map_err(|error| unusable_database_error(database, &error))
 }
 
 async fn bind(log: &dyn DecisionLog, database: &dyn Resolver, token: &str) -> Result<(), Error> {
     if is_bound_database(log, database).await?.is_some_and(|is_same| is_same || log.is_shared()) {
         return Ok(());
     }
-    let added = database.add_lasting_marker(&marker(log, database, token)).await;
-    added.map_err(|error| unusable(database, &error))?;
+    let added = database.add_lasting_marker(&binding_marker(log, database, token)).await;
+    added.map_err(|error| unusable_database_error(database, &error))?;
     log.bind(database.name(), token).await
 }
 
-fn marker(log: &dyn DecisionLog, database: &dyn Resolver, token: &str) -> String {
+fn binding_marker(log: &dyn DecisionLog, database: &dyn Resolver, token: &str) -> String {
     // The token comes from storage, and goes into a statement.
     let token = token.replace(|character: char| !character.is_ascii_hexdigit(), "");
     format!("log:{:016x}:{token}{}", log.log_id(), database.name())
 }
 
-fn unusable(database: &dyn Resolver, error: &StatementError) -> Error {
+fn unusable_database_error(database: &dyn Resolver, error: &StatementError) -> Error {
     Error::new(ErrorKind::Unreachable, format!("cannot use {}: {error}", database.name()))
 }

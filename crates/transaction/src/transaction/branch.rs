@@ -118,7 +118,8 @@ impl<C: Connection> SqlBranch<C> {
 
     async fn run(&mut self, statements: &str) -> Result<(), StatementError> {
         let database = self.inner.clone();
-        let response = database.overdue.limit(self.connection_or_error()?.run(statements)).await;
+        let response =
+            database.overdue.run_with_timeout(self.connection_or_error()?.run(statements)).await;
         let response = response.map_err(|error| C::DIALECT.strip_code_if_outcome_unknown(error));
 
         if response

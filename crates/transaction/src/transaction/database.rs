@@ -17,7 +17,7 @@ use super::connection::{
 };
 use super::dialect::{DELETE_BATCH_SIZE, Dialect};
 use super::id::{BranchId, TransactionId};
-use super::overdue::{Overdue, REQUEST_TIMEOUT};
+use super::overdue::{OverdueStatements, REQUEST_TIMEOUT};
 
 /// A SQL database that takes part in transactions. Clones share its connection pool.
 pub struct Database<C>(pub(super) Arc<DatabaseState<C>>);
@@ -31,7 +31,7 @@ pub(super) struct DatabaseState<C> {
     idle_max: usize,
     capabilities: Capabilities,
     non_durable: Vec<String>,
-    pub(super) overdue: Overdue,
+    pub(super) overdue: OverdueStatements,
 }
 
 /// Features of a database and its sessions, detected when it is opened.
@@ -49,7 +49,7 @@ struct Capabilities {
 type ConnectionFactory<C> = Box<dyn Fn() -> BoxFuture<'static, Result<C, Error>> + Send + Sync>;
 
 /// The pauses in milliseconds while a killed session ends. After the last, a later sweep succeeds.
-const KILL_PAUSES: [u64; 3] = [250, 750, 3000];
+const KILL_POLL_PAUSES_MS: [u64; 3] = [250, 750, 3000];
 
 /// A connection used within this time is assumed to be alive.
 const ASSUME_ALIVE_FOR: Duration = Duration::from_secs(1);
@@ -98,7 +98,7 @@ impl<C: Connection> Database<C> {
             idle_max,
             capabilities,
             non_durable,
-            overdue: Overdue::default(),
+            overdue: OverdueStatements::default(),
         };
         (inner.capabilities, inner.non_durable) = inner.create_table_and_probe().await?;
 
@@ -138,7 +138,7 @@ impl<C: Connection> Database<C> {
     /// # Errors
     /// The database is unreachable.
     pub async fn prepared(&self) -> Result<Vec<Prepared>, StatementError> {
-        Resolver::prepared(&*self.0).await
+        Resolver::list_prepared(&*self.0).await
     }
 
     /// Manually commits or rolls back the prepared transaction `name`. This can break atomicity if
@@ -314,7 +314,7 @@ impl<C: Connection> DatabaseState<C> {
     /// Fails while too many statements that timed out still run, so that the client does not use up
     /// its connections.
     pub(super) async fn check_not_blocked(&self) -> Result<(), StatementError> {
-        self.overdue.check(C::DIALECT, |query| self.run_even_if_blocked(query)).await
+        self.overdue.check_not_too_many(C::DIALECT, |query| self.run_even_if_blocked(query)).await
     }
 
     async fn run(&self, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
@@ -335,7 +335,7 @@ impl<C: Connection> DatabaseState<C> {
             let (connection, _) = connection.map_err(|error| broken(error.to_string()))?;
             let mut in_flight = DiscardOnDrop::new(connection);
             let response = run_autocommitted(in_flight.connection(), statements);
-            let response = self.overdue.limit(response).await;
+            let response = self.overdue.run_with_timeout(response).await;
             let response =
                 response.map_err(|error| C::DIALECT.strip_code_if_outcome_unknown(error));
 
@@ -391,7 +391,7 @@ impl Prepared {
 
 /// The source of the commit decision for a prepared branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Decider {
+pub(super) enum DecisionSource {
     Log,
     /// The name of the last agent's database.
     LastAgent(String),
@@ -403,11 +403,14 @@ pub(super) trait Resolver: Send + Sync {
     fn name(&self) -> &str;
 
     /// Lists the prepared transactions.
-    async fn prepared(&self) -> Result<Vec<Prepared>, StatementError>;
+    async fn list_prepared(&self) -> Result<Vec<Prepared>, StatementError>;
 
     /// Returns the source of the decision for a prepared branch. Returns `None` if the branch has
     /// finished since it was listed, or belongs to another database on the same server.
-    async fn decider(&self, branch: &BranchId) -> Result<Option<Decider>, StatementError>;
+    async fn decision_source(
+        &self,
+        branch: &BranchId,
+    ) -> Result<Option<DecisionSource>, StatementError>;
 
     /// Commits or rolls back a prepared branch. Returns `false` if it does not exist.
     async fn finish_prepared(
@@ -448,7 +451,7 @@ impl<C: Connection> Resolver for DatabaseState<C> {
         &self.name
     }
 
-    async fn prepared(&self) -> Result<Vec<Prepared>, StatementError> {
+    async fn list_prepared(&self) -> Result<Vec<Prepared>, StatementError> {
         let rows = self.run_even_if_blocked(C::DIALECT.list_prepared_sql()).await?;
         let prepared = rows.iter().map(|row| {
             let (branch, age) = C::DIALECT.parse_prepared(row);
@@ -457,13 +460,18 @@ impl<C: Connection> Resolver for DatabaseState<C> {
         Ok(prepared.collect())
     }
 
-    async fn decider(&self, branch: &BranchId) -> Result<Option<Decider>, StatementError> {
+    async fn decision_source(
+        &self,
+        branch: &BranchId,
+    ) -> Result<Option<DecisionSource>, StatementError> {
         let name = match C::DIALECT.select_decider_sql(branch) {
             // The marker row, written before the prepare, names the decider.
             Some(select_decider) => self.run(&select_decider).await?.into_iter().flatten().next(),
             None => Some(branch.decider.clone().unwrap_or_default()),
         };
-        Ok(name.map(|name| if name.is_empty() { Decider::Log } else { Decider::LastAgent(name) }))
+        Ok(name.map(|name| {
+            if name.is_empty() { DecisionSource::Log } else { DecisionSource::LastAgent(name) }
+        }))
     }
 
     async fn finish_prepared(
@@ -476,13 +484,16 @@ impl<C: Connection> Resolver for DatabaseState<C> {
             Ok(_) => Ok(true),
             Err(error) if C::DIALECT.is_not_found(&error) => {
                 // MariaDB also reports "not found" while the branch's original connection is open.
-                if !self.prepared().await?.iter().any(|found| found.is_branch(branch)) {
+                if !self.list_prepared().await?.iter().any(|found| found.is_branch(branch)) {
                     return Ok(false);
                 }
 
-                let attempts =
-                    if self.kill_owning_session(branch).await { KILL_PAUSES.len() } else { 1 };
-                for pause in KILL_PAUSES.into_iter().take(attempts) {
+                let attempts = if self.kill_owning_session(branch).await {
+                    KILL_POLL_PAUSES_MS.len()
+                } else {
+                    1
+                };
+                for pause in KILL_POLL_PAUSES_MS.into_iter().take(attempts) {
                     tokio::time::sleep(Duration::from_millis(pause)).await;
                     match self.run_even_if_blocked(&finish).await {
                         Err(error) if C::DIALECT.is_not_found(&error) => {}

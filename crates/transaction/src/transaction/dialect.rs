@@ -12,7 +12,7 @@ use super::id::{BranchId, TransactionId};
 use super::xid::{FORMAT_ID, XA_RECOVER_QUERY, Xid};
 
 /// The table of commit markers, in the connection's default schema or database.
-pub(super) const TABLE: &str = "althing_transactions";
+pub(super) const MARKER_TABLE: &str = "althing_transactions";
 
 /// The SQL dialect of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Dialect {
     pub(super) fn init_dedicated_session_sql(self) -> String {
         format!(
             "SELECT current_setting('althing.session'); \
-             PREPARE althing_witness(text) AS INSERT INTO {TABLE} (id) VALUES ({})",
+             PREPARE althing_witness(text) AS INSERT INTO {MARKER_TABLE} (id) VALUES ({})",
             marker_expression("$1", true)
         )
     }
@@ -118,14 +118,14 @@ impl Dialect {
             Self::Postgres if is_dedicated => format!("EXECUTE althing_witness('{marker}')"),
             Self::Postgres => {
                 let marker = marker_expression(&format!("'{marker}'"), false);
-                format!("INSERT INTO {TABLE} (id) VALUES ({marker})")
+                format!("INSERT INTO {MARKER_TABLE} (id) VALUES ({marker})")
             }
             Self::MySql => format!(
-                "INSERT INTO {TABLE} (id, session, decider) \
+                "INSERT INTO {MARKER_TABLE} (id, session, decider) \
                  VALUES ('{marker}', CONNECTION_ID(), '{}')",
                 branch.decider.as_deref().unwrap_or_default()
             ),
-            Self::Sqlite => format!("INSERT INTO {TABLE} (id) VALUES ('{marker}')"),
+            Self::Sqlite => format!("INSERT INTO {MARKER_TABLE} (id) VALUES ('{marker}')"),
         }
     }
 
@@ -138,7 +138,7 @@ impl Dialect {
         (self == Self::MySql).then(|| {
             format!(
                 "SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED; \
-                 SELECT decider, session FROM {TABLE} WHERE id = '{marker}'"
+                 SELECT decider, session FROM {MARKER_TABLE} WHERE id = '{marker}'"
             )
         })
     }
@@ -225,7 +225,7 @@ impl Dialect {
     pub(super) fn find_marker_sql(self, markers: &[String]) -> String {
         let names = markers.join("', '");
         let select = format!(
-            "SELECT id FROM {TABLE} WHERE id IN ('{names}') AND outcome = 'commit' LIMIT 1"
+            "SELECT id FROM {MARKER_TABLE} WHERE id IN ('{names}') AND outcome = 'commit' LIMIT 1"
         );
         match self {
             Self::Postgres | Self::Sqlite => select,
@@ -240,13 +240,14 @@ impl Dialect {
     pub(super) fn fence_last_agent_sql(self, transaction: TransactionId) -> String {
         let id = transaction.last_agent_marker();
         let insert = format!(
-            "INSERT INTO {TABLE} (id, outcome) VALUES ('{id}', 'abort') ON CONFLICT DO NOTHING"
+            "INSERT INTO {MARKER_TABLE} (id, outcome) VALUES ('{id}', 'abort') \
+             ON CONFLICT DO NOTHING"
         );
         match self {
             Self::Postgres => format!("SET LOCAL lock_timeout = '5s'; {insert}"),
             Self::Sqlite => insert,
             Self::MySql => {
-                format!("INSERT IGNORE INTO {TABLE} (id, outcome) VALUES ('{id}', 'abort')")
+                format!("INSERT IGNORE INTO {MARKER_TABLE} (id, outcome) VALUES ('{id}', 'abort')")
             }
         }
     }
@@ -274,7 +275,7 @@ impl Dialect {
     }
 
     fn insert_dated_sql(self, id: &str, written: &str) -> String {
-        let row = format!("INTO {TABLE} (id, written) VALUES ('{id}', {written})");
+        let row = format!("INTO {MARKER_TABLE} (id, written) VALUES ('{id}', {written})");
         match self {
             Self::Postgres | Self::Sqlite => format!("INSERT {row} ON CONFLICT DO NOTHING"),
             Self::MySql => format!("INSERT IGNORE {row}"),
@@ -356,7 +357,8 @@ impl Dialect {
     pub(super) fn list_old_markers_sql(self, days: u32) -> Option<String> {
         (self == Self::MySql).then(|| {
             format!(
-                "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT HEX(id) FROM {TABLE} \
+                "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; \
+                 SELECT HEX(id) FROM {MARKER_TABLE} \
                  WHERE written < NOW() - INTERVAL {days} DAY LIMIT {DELETE_BATCH_SIZE}"
             )
         })
@@ -367,20 +369,21 @@ impl Dialect {
     pub(super) fn delete_old_markers_sql(self, days: u32, listed: &[String]) -> String {
         match self {
             Self::Postgres => format!(
-                "WITH gone AS (DELETE FROM {TABLE} WHERE id IN (SELECT id FROM {TABLE} \
+                "WITH gone AS (DELETE FROM {MARKER_TABLE} WHERE id IN \
+                 (SELECT id FROM {MARKER_TABLE} \
                  WHERE written < now() - interval '{days} days' LIMIT {DELETE_BATCH_SIZE}) \
                  RETURNING id) \
                  SELECT count(*) FROM gone"
             ),
             Self::MySql => format!(
                 "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; \
-                 DELETE {TABLE} FROM {TABLE} FORCE INDEX (PRIMARY) \
+                 DELETE {MARKER_TABLE} FROM {MARKER_TABLE} FORCE INDEX (PRIMARY) \
                  WHERE id IN (_ascii X'{}') AND written < NOW() - INTERVAL {days} DAY; \
                  SELECT ROW_COUNT()",
                 listed.join("', _ascii X'")
             ),
             Self::Sqlite => format!(
-                "DELETE FROM {TABLE} WHERE id IN (SELECT id FROM {TABLE} \
+                "DELETE FROM {MARKER_TABLE} WHERE id IN (SELECT id FROM {MARKER_TABLE} \
                  WHERE written < datetime('now', '-{days} days') LIMIT {DELETE_BATCH_SIZE}); \
                  SELECT changes()"
             ),

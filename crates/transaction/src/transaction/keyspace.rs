@@ -13,7 +13,7 @@ use async_trait::async_trait;
 
 use super::branch::{BranchResult, Participant};
 use super::connection::StatementError;
-use super::database::{Decider, Prepared, Resolver, check_name};
+use super::database::{DecisionSource, Prepared, Resolver, check_name};
 use super::dialect::ONE_UNPREPARED_WRITER_HINT;
 use super::id::{BranchId, TransactionId};
 
@@ -197,11 +197,14 @@ impl Resolver for KeyspaceState {
         &self.name
     }
 
-    async fn prepared(&self) -> Result<Vec<Prepared>, StatementError> {
+    async fn list_prepared(&self) -> Result<Vec<Prepared>, StatementError> {
         Ok(Vec::new())
     }
 
-    async fn decider(&self, _: &BranchId) -> Result<Option<Decider>, StatementError> {
+    async fn decision_source(
+        &self,
+        _: &BranchId,
+    ) -> Result<Option<DecisionSource>, StatementError> {
         Ok(None)
     }
 

@@ -15,7 +15,7 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use super::active::ActiveTransactions;
-use super::binding::{self, Bindings};
+use super::binding::{self, DatabaseBindings};
 use super::connection::Connection;
 use super::database::{Database, Resolver};
 use super::handle::{Protocol, Transaction};
@@ -57,7 +57,7 @@ pub enum Outcome {
 pub(super) struct ManagerState {
     log: Box<dyn DecisionLog>,
     databases: BTreeMap<String, Arc<dyn Resolver>>,
-    bindings: Bindings,
+    bindings: DatabaseBindings,
     active: Arc<Mutex<ActiveTransactions>>,
     commit_permits: Arc<Semaphore>,
     /// Wakes the background sweep when a transaction leaves unresolved branches.
@@ -244,12 +244,12 @@ impl TransactionsBuilder {
         let active = Arc::new(Mutex::new(ActiveTransactions::new()));
         let names = Vec::from_iter(databases.keys().map(String::as_str));
         let log = log::open(&self.log, active.clone(), &names).await?;
-        let bindings = Bindings::new();
+        let bindings = DatabaseBindings::new();
         // The other managers recover this one's transactions, so all need the same databases.
         if log.is_shared() {
             for database in databases.values() {
-                bindings.ensure(&*log, &**database).await;
-                binding::check(&*log, &**database).await?;
+                bindings.bind_name(&*log, &**database).await;
+                binding::check_binding(&*log, &**database).await?;
             }
         }
 
@@ -329,7 +329,9 @@ impl ManagerState {
     /// Ties the names to their databases. No branch may be in doubt.
     pub(super) async fn bind_names(&self) {
         join_all(
-            self.databases.values().map(|database| self.bindings.ensure(self.log(), &**database)),
+            self.databases
+                .values()
+                .map(|database| self.bindings.bind_name(self.log(), &**database)),
         )
         .await;
     }
@@ -342,7 +344,7 @@ impl ManagerState {
         database: &dyn Resolver,
     ) -> Result<(), Error> {
         let is_own = self.lock_active().run == id.run;
-        if is_own { Ok(()) } else { binding::check(self.log(), database).await }
+        if is_own { Ok(()) } else { binding::check_binding(self.log(), database).await }
     }
 
     /// Rejects an unregistered database, because no sweep would recover its branches.

@@ -16,11 +16,11 @@ const OVERDUE_MAX: usize = 3;
 
 /// An upper bound of one database's overdue statements.
 #[derive(Debug, Default)]
-pub(super) struct Overdue(AtomicUsize);
+pub(super) struct OverdueStatements(AtomicUsize);
 
-impl Overdue {
+impl OverdueStatements {
     /// Awaits a statement, and counts it if it times out.
-    pub(super) async fn limit<T>(
+    pub(super) async fn run_with_timeout<T>(
         &self,
         statement: impl Future<Output = Result<T, StatementError>>,
     ) -> Result<T, StatementError> {
@@ -31,7 +31,9 @@ impl Overdue {
     }
 
     /// Fails while too many statements are overdue. `run` runs a query that waits for no table.
-    pub(super) async fn check<F: Future<Output = Result<Vec<Vec<String>>, StatementError>>>(
+    pub(super) async fn check_not_too_many<
+        F: Future<Output = Result<Vec<Vec<String>>, StatementError>>,
+    >(
         &self,
         dialect: Dialect,
         run: impl FnOnce(&'static str) -> F,

@@ -7,7 +7,7 @@ use althing_macros::compile_once;
 use super::database::Database;
 
 /// Maximum idle connections per database.
-const IDLE_MAX: usize = 128;
+const IDLE_CONNECTIONS_MAX: usize = 128;
 
 /// A PostgreSQL database.
 #[cfg(feature = "postgres")]
@@ -23,7 +23,7 @@ impl Postgres {
     #[compile_once]
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
         let dial = althing_engines_sql::postgres::connector(&mut url.parse()?)?;
-        Self::open(name, IDLE_MAX, dial).await
+        Self::open(name, IDLE_CONNECTIONS_MAX, dial).await
     }
 }
 
@@ -41,7 +41,7 @@ impl MySql {
     #[compile_once]
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
         let dial = althing_engines_sql::mysql::connector(&mut url.parse()?)?;
-        Self::open(name, IDLE_MAX, dial).await
+        Self::open(name, IDLE_CONNECTIONS_MAX, dial).await
     }
 }
 

@@ -18,7 +18,7 @@ use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{self, StreamExt as _};
 
 use super::connection::StatementError;
-use super::database::{Decider, Prepared, Resolver};
+use super::database::{DecisionSource, Prepared, Resolver};
 use super::id::{BranchId, TransactionId};
 use super::log::BranchDatabases;
 use super::manager::ManagerState;
@@ -74,7 +74,7 @@ pub enum InDoubtReason {
 const DELETE_BATCHES_MAX: usize = 20;
 
 /// Maximum branches resolved concurrently.
-const CONCURRENCY: usize = 16;
+const CONCURRENT_BRANCHES_MAX: usize = 16;
 
 /// Runs one sweep over all databases.
 pub(super) async fn sweep(shared: &ManagerState) -> Result<SweepReport, Error> {
@@ -158,7 +158,7 @@ struct Sweep<'a> {
 }
 
 /// A prepared branch without an active transaction: its database, ID and age.
-type Orphan = (Arc<dyn Resolver>, BranchId, Option<Duration>);
+type OrphanedBranch = (Arc<dyn Resolver>, BranchId, Option<Duration>);
 
 /// Concurrent per-branch operations. Each returns its branch and its result.
 type BranchTasks<'a, P, T> = Vec<BoxFuture<'a, (P, Result<T, InDoubtReason>)>>;
@@ -167,11 +167,10 @@ impl Sweep<'_> {
     /// Lists the prepared transactions of all databases.
     async fn list_prepared(&mut self) -> Vec<(Arc<dyn Resolver>, Prepared)> {
         let databases = self.shared.databases().values();
-        let lists =
-            join_all(databases.clone().map(|database| {
-                self.request_unless_unresponsive(&**database, database.prepared())
-            }))
-            .await;
+        let lists = join_all(databases.clone().map(|database| {
+            self.request_unless_unresponsive(&**database, database.list_prepared())
+        }))
+        .await;
 
         let mut all = Vec::new();
         for (database, list) in databases.zip(lists) {
@@ -205,8 +204,8 @@ impl Sweep<'_> {
 
     /// Resolves branches that have no record in the log. They are aborted unless a last agent or
     /// another branch has committed.
-    async fn resolve_orphans(&mut self, orphans: Vec<Orphan>) {
-        let mut tasks: BranchTasks<'_, Orphan, Option<bool>> = Vec::new();
+    async fn resolve_orphans(&mut self, orphans: Vec<OrphanedBranch>) {
+        let mut tasks: BranchTasks<'_, OrphanedBranch, Option<bool>> = Vec::new();
         for (database, branch, age) in orphans {
             let this = &*self;
             tasks.push(Box::pin(async move {
@@ -215,7 +214,8 @@ impl Sweep<'_> {
             }));
         }
 
-        let done: Vec<_> = stream::iter(tasks).buffer_unordered(CONCURRENCY).collect().await;
+        let done: Vec<_> =
+            stream::iter(tasks).buffer_unordered(CONCURRENT_BRANCHES_MAX).collect().await;
         let mut unclaimed = BTreeMap::new();
         let mut claimed = BTreeSet::new();
         for ((database, branch, age), done) in done {
@@ -234,7 +234,7 @@ impl Sweep<'_> {
         for (database, branch, age) in unclaimed.into_values() {
             // The branch has finished since it was listed, or is in an unregistered database.
             let prepared = self
-                .request_unless_unresponsive(&*database, database.prepared())
+                .request_unless_unresponsive(&*database, database.list_prepared())
                 .await
                 .unwrap_or_default();
             if prepared.iter().any(|found| found.is_branch(&branch)) {
@@ -251,14 +251,14 @@ impl Sweep<'_> {
     ) -> Result<Option<bool>, InDoubtReason> {
         let unreachable = |error: StatementError| InDoubtReason::Unreachable(error.to_string());
         let decider = self
-            .request_unless_unresponsive(database, database.decider(branch))
+            .request_unless_unresponsive(database, database.decision_source(branch))
             .await
             .map_err(unreachable)?;
 
         let is_commit = match &decider {
             None => return Ok(None),
-            Some(Decider::Log) => self.was_committed_elsewhere(branch.transaction).await,
-            Some(Decider::LastAgent(name)) => {
+            Some(DecisionSource::Log) => self.was_committed_elsewhere(branch.transaction).await,
+            Some(DecisionSource::LastAgent(name)) => {
                 let decider = self.shared.databases().get(name).ok_or(InDoubtReason::NoDatabase)?;
                 let asked = self
                     .request_unless_unresponsive(
@@ -279,7 +279,7 @@ impl Sweep<'_> {
             .request_unless_unresponsive(database, database.finish_prepared(branch, is_commit))
             .await;
         let done = done.map_err(unreachable)?;
-        if done && is_commit && decider == Some(Decider::Log) {
+        if done && is_commit && decider == Some(DecisionSource::Log) {
             let transaction = branch.transaction;
             logging::warn!(
                 %transaction,
@@ -318,7 +318,8 @@ impl Sweep<'_> {
             }
         }
 
-        let done: Vec<_> = stream::iter(tasks).buffer_unordered(CONCURRENCY).collect().await;
+        let done: Vec<_> =
+            stream::iter(tasks).buffer_unordered(CONCURRENT_BRANCHES_MAX).collect().await;
         let mut complete: BTreeSet<TransactionId> = committed.keys().copied().collect();
         for ((branch, database_name), done) in done {
             match done {

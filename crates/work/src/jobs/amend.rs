@@ -13,7 +13,7 @@ use crate::queue::retry::persist;
 use crate::queue::{Queue, Stage};
 
 /// The number of tasks that are deleted at the same time.
-const DELETIONS_MAX: usize = 16;
+const CONCURRENT_DELETIONS_MAX: usize = 16;
 
 impl<I, O> Job<I, O> {
     /// Deletes the unfinished tasks and keeps the results, for a submission that
@@ -50,7 +50,7 @@ impl<I, O> Job<I, O> {
     }
 
     async fn only_queue(&self) -> Result<Queue, Error> {
-        Ok(self.store.queues(&self.store.require().await?).remove(0))
+        Ok(self.store.queues(&self.store.read_existing().await?).remove(0))
     }
 }
 
@@ -69,7 +69,8 @@ async fn delete_waiting(queue: &Queue, mut indices: BTreeSet<u64>) -> Result<Vec
     }
 
     let deletions = stream::iter(indices).map(|index| delete(queue, index));
-    let deleted: Vec<_> = deletions.buffer_unordered(DELETIONS_MAX).try_collect().await?;
+    let deleted: Vec<_> =
+        deletions.buffer_unordered(CONCURRENT_DELETIONS_MAX).try_collect().await?;
     Ok(deleted.into_iter().flatten().collect())
 }
 

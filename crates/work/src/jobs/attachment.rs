@@ -14,7 +14,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
-use super::record::{Control, Record, Store};
+use super::record::{JobStore, Record, RunState};
 use crate::queue::retry::{persist, persist_while_full};
 use crate::queue::{Message, Queue};
 
@@ -23,7 +23,7 @@ const PART_BYTES: u64 = 512 << 10;
 /// How much longer than a result its parts are kept, because they are written before it.
 const RETENTION_MARGIN: Duration = Duration::from_secs(3600);
 /// The number of parts that are deleted at the same time.
-const DELETIONS_MAX: usize = 16;
+const CONCURRENT_DELETIONS_MAX: usize = 16;
 
 /// Names bytes that [`Job::attach`](super::Job::attach) has stored. Put it into a task's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,12 +49,12 @@ impl Attachment {
         self.bytes
     }
 
-    fn parts(&self) -> Range<u64> {
+    fn part_numbers(&self) -> Range<u64> {
         self.first..self.first.saturating_add(self.bytes.div_ceil(PART_BYTES))
     }
 }
 
-impl Store {
+impl JobStore {
     #[compile_once]
     pub(super) async fn limits(&self) -> Result<Limits, Error> {
         let queue = Queue::new(&self.client, "jobs");
@@ -75,13 +75,13 @@ impl Store {
             return Err(Error::new(ErrorKind::Input, message).with_hint("pass a path or a URL"));
         }
 
-        let record = self.require().await?;
+        let record = self.read_existing().await?;
         let kv = self.client.kv();
         let first = self.reserve_parts(record.id, bytes.div_ceil(PART_BYTES)).await?;
         let attachment = Attachment { job: record.id, first, bytes };
         let ttl = record.settings.retention.min(Message::DELAY_MAX) + RETENTION_MARGIN;
 
-        for number in attachment.parts() {
+        for number in attachment.part_numbers() {
             let mut part =
                 vec![0; (bytes - (number - first) * PART_BYTES).min(PART_BYTES) as usize];
             content.read_exact(&mut part).await.map_err(|error| {
@@ -93,8 +93,8 @@ impl Store {
 
         // A deletion that has started meanwhile has missed the later parts.
         let found = self.read().await?;
-        if found.is_none_or(|found| found.id != record.id || found.control == Control::Cancelled) {
-            self.delete_parts(record.id, attachment.parts()).await?;
+        if found.is_none_or(|found| found.id != record.id || found.control == RunState::Cancelled) {
+            self.delete_parts(record.id, attachment.part_numbers()).await?;
             return Err(Error::new(ErrorKind::Aborted, "the job is cancelled or deleted"));
         }
         Ok(attachment)
@@ -114,7 +114,7 @@ impl Store {
                 Ok(persist(|| kv.get(&key)).await?.ok_or_else(gone)?.value)
             }
         };
-        stream::iter(attachment.parts()).then(read).boxed()
+        stream::iter(attachment.part_numbers()).then(read).boxed()
     }
 
     #[compile_once]
@@ -131,7 +131,7 @@ impl Store {
         let kv = &self.client.kv();
         let delete = |key: String| async move { persist(|| kv.delete(&key)).await };
         let keys = stream::iter(numbers).map(|number| Ok(self.part_key(job, number)));
-        keys.try_for_each_concurrent(DELETIONS_MAX, delete).await
+        keys.try_for_each_concurrent(CONCURRENT_DELETIONS_MAX, delete).await
     }
 
     /// Returns the first of `count` new numbers.

@@ -9,7 +9,7 @@ use althing_engine_api::sync::Mutex;
 pub struct Crashes(Mutex<BTreeMap<u64, u32>>);
 
 impl Crashes {
-    pub(super) fn of(&self, index: u64) -> u32 {
+    pub(super) fn count_for(&self, index: u64) -> u32 {
         self.0.lock().get(&index).copied().unwrap_or(0)
     }
 

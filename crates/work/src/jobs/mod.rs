@@ -43,8 +43,8 @@ use tokio::io::AsyncRead;
 pub use worker::Gate;
 pub use worker::Worker;
 
-use self::record::{Control, Record, Store};
-use self::results::Reading;
+use self::record::{JobStore, Record, RunState};
+use self::results::ResultSelection;
 pub use crate::work::Slots;
 
 /// A job whose inputs have the type `I` and whose outputs have the type `O`. Both travel as JSON.
@@ -52,14 +52,14 @@ pub use crate::work::Slots;
 /// Calls wait without limit while the engine is unreachable, so a restart of it ends no job. They
 /// fail if the name is invalid, or if the engine refuses results or denies access.
 pub struct Job<I, O> {
-    store: Store,
+    store: JobStore,
     types: PhantomData<fn(I) -> O>,
 }
 
 impl<I, O> Job<I, O> {
     #[doc(hidden)]
     pub fn new(client: &Client, name: &str) -> Self {
-        Self { store: Store::new(client, name), types: PhantomData }
+        Self { store: JobStore::new(client, name), types: PhantomData }
     }
 
     /// Returns the state and the counts, or `None` if the job does not exist. It reads counters, so
@@ -76,7 +76,7 @@ impl<I, O> Job<I, O> {
     /// # Errors
     /// The job does not exist. See also [`Job`].
     pub async fn cancel(&self) -> Result<(), Error> {
-        let record = self.store.update(|record| record.control = Control::Cancelled).await?;
+        let record = self.store.update(|record| record.control = RunState::Cancelled).await?;
         self.store.for_each_queue(&record, |queue| Box::pin(queue.purge())).await.map(drop)
     }
 
@@ -85,7 +85,7 @@ impl<I, O> Job<I, O> {
     /// # Errors
     /// The job does not exist or is cancelled. See also [`Job`].
     pub async fn retry(&self) -> Result<u64, Error> {
-        let record = self.store.require().await?;
+        let record = self.store.read_existing().await?;
         record.require_not_cancelled(self.store.name())?;
 
         let done = self.store.status_of(&record).await?.done;
@@ -93,7 +93,7 @@ impl<I, O> Job<I, O> {
 
         // The new revision tells waiting workers to look again.
         let reopen = |record: &mut Record| {
-            (record.control, record.continued_at) = (Control::Open, (done, 0))
+            (record.control, record.continued_at) = (RunState::Open, (done, 0))
         };
         self.store.update(reopen).await.map(|_| replayed.into_iter().sum())
     }
@@ -108,7 +108,7 @@ impl<I, O> Job<I, O> {
         }
 
         // The record goes last, so that an interrupted call can be repeated.
-        let record = self.store.update(|record| record.control = Control::Cancelled).await?;
+        let record = self.store.update(|record| record.control = RunState::Cancelled).await?;
         self.store.for_each_queue(&record, |queue| Box::pin(queue.delete())).await?;
         self.store.delete_attachments(&record).await?;
         self.store.remove(&record).await
@@ -193,22 +193,22 @@ impl<I: DeserializeOwned + Send + 'static, O: DeserializeOwned + Send + 'static>
     /// If the job is deleted meanwhile, or is finished and a result is missing or has expired, the
     /// last item is an error of the kind [`Aborted`](althing_engine_api::ErrorKind::Aborted).
     pub fn results(&self) -> Results<I, O> {
-        results::stream(self.store.clone(), Reading::AsTheyCome)
+        results::stream(self.store.clone(), ResultSelection::AsTheyCome)
     }
 
     /// Like [`Job::results`], in the order of the inputs.
     pub fn results_in_order(&self) -> Results<I, O> {
-        results::stream(self.store.clone(), Reading::InOrder)
+        results::stream(self.store.clone(), ResultSelection::InOrder)
     }
 
     /// Streams the results that exist now, in the order of the inputs.
     pub fn results_so_far(&self) -> Results<I, O> {
-        results::stream(self.store.clone(), Reading::SoFar)
+        results::stream(self.store.clone(), ResultSelection::SoFar)
     }
 
     /// Streams the failed tasks that exist now.
     pub fn failed(&self) -> Results<I, O> {
-        results::stream(self.store.clone(), Reading::Failed)
+        results::stream(self.store.clone(), ResultSelection::Failed)
     }
 }
 

@@ -153,7 +153,7 @@ pub enum Threshold {
 }
 
 impl Halt {
-    pub(super) const fn counts(self, has_failed: bool) -> bool {
+    pub(super) const fn counts_outcome(self, has_failed: bool) -> bool {
         match self.on {
             HaltOn::Failure => has_failed,
             HaltOn::Success => !has_failed,

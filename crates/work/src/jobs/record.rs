@@ -36,7 +36,7 @@ pub(super) struct Record {
     pub(super) id: u32,
     pub(super) partitions: u32,
     pub(super) settings: Settings,
-    pub(super) control: Control,
+    pub(super) control: RunState,
     /// The number of inputs that are certainly stored.
     pub(super) stored: u64,
     /// The number of inputs that may be stored. They exceed `stored` by at most one batch.
@@ -55,7 +55,7 @@ pub(super) struct Record {
 
 /// Whether workers may run tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Control {
+pub(super) enum RunState {
     Open,
     /// No task starts, and the running ones finish.
     Draining,
@@ -67,14 +67,14 @@ pub(super) enum Control {
 
 impl Record {
     /// Returns the control to which the job's halt changes an open job, if it is due.
-    pub(super) fn due_halt(&self, status: &Status) -> Option<Control> {
-        let halt = self.settings.halt.filter(|_| self.control == Control::Open)?;
-        let control = if halt.is_immediate { Control::Halted } else { Control::Draining };
+    pub(super) fn due_halt(&self, status: &Status) -> Option<RunState> {
+        let halt = self.settings.halt.filter(|_| self.control == RunState::Open)?;
+        let control = if halt.is_immediate { RunState::Halted } else { RunState::Draining };
         halt.is_reached(status, self.continued_at).then_some(control)
     }
 
     pub(super) fn require_not_cancelled(&self, name: &str) -> Result<(), Error> {
-        if self.control != Control::Cancelled {
+        if self.control != RunState::Cancelled {
             return Ok(());
         }
         Err(Error::new(ErrorKind::Aborted, format!("the job `{name}` is cancelled"))
@@ -84,12 +84,12 @@ impl Record {
 
 /// Access to the job with one name.
 #[derive(Clone, Debug)]
-pub(super) struct Store {
+pub(super) struct JobStore {
     pub(super) client: Client,
     name: String,
 }
 
-impl Store {
+impl JobStore {
     pub(super) fn new(client: &Client, name: &str) -> Self {
         Self { client: client.clone(), name: name.to_owned() }
     }
@@ -99,12 +99,12 @@ impl Store {
     }
 
     /// Returns the job `name` on the same engine.
-    pub(super) fn sibling(&self, name: &str) -> Self {
+    pub(super) fn for_other_job(&self, name: &str) -> Self {
         Self::new(&self.client, name)
     }
 
     /// Returns the group that the job's workers join, each with the name of its machine.
-    pub(super) fn workers(&self) -> Group {
+    pub(super) fn worker_group(&self) -> Group {
         self.client.group(&format!("{KEY_PREFIX}{}", self.name))
     }
 
@@ -144,7 +144,7 @@ impl Store {
         Ok(Some(Record { revision: entry.revision, ..record }))
     }
 
-    pub(super) async fn require(&self) -> Result<Record, Error> {
+    pub(super) async fn read_existing(&self) -> Result<Record, Error> {
         let missing = || Error::new(ErrorKind::Input, format!("there is no job `{}`", self.name));
         self.read().await?.ok_or_else(missing)
     }
@@ -178,8 +178,8 @@ impl Store {
     /// Changes the record, unless the job is cancelled. Returns the new record.
     pub(super) async fn update(&self, change: impl Fn(&mut Record)) -> Result<Record, Error> {
         loop {
-            let mut record = self.require().await?;
-            if record.control == Control::Cancelled {
+            let mut record = self.read_existing().await?;
+            if record.control == RunState::Cancelled {
                 return Ok(record);
             }
 
@@ -192,7 +192,10 @@ impl Store {
 
     /// Returns the job with this ID and its status, after halting it if that is due.
     #[compile_once]
-    pub(super) async fn check(&self, id: u32) -> Result<Option<(Record, Status)>, Error> {
+    pub(super) async fn status_after_due_halt(
+        &self,
+        id: u32,
+    ) -> Result<Option<(Record, Status)>, Error> {
         loop {
             let Some(mut record) = self.read().await?.filter(|record| record.id == id) else {
                 return Ok(None);

@@ -9,7 +9,7 @@ use althing_macros::compile_once;
 use futures_util::stream::try_unfold;
 use serde::de::DeserializeOwned;
 
-use super::record::Store;
+use super::record::JobStore;
 use super::task::index_of;
 use super::{Finished, Phase, Results, Status};
 use crate::queue::engine::{BATCH_MESSAGES_MAX, Listing};
@@ -21,20 +21,20 @@ const POLL_INTERVAL: Backoff = Backoff::new(Duration::from_millis(5), Duration::
 
 /// Which results a stream yields, and in which order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reading {
+pub(super) enum ResultSelection {
     AsTheyCome,
     InOrder,
     SoFar,
     Failed,
 }
 
-pub(super) fn stream<I, O>(store: Store, reading: Reading) -> Results<I, O>
+pub(super) fn stream<I, O>(store: JobStore, reading: ResultSelection) -> Results<I, O>
 where
     I: DeserializeOwned + Send + 'static,
     O: DeserializeOwned + Send + 'static,
 {
-    let is_final = matches!(reading, Reading::SoFar | Reading::Failed);
-    let reader = Reader {
+    let is_final = matches!(reading, ResultSelection::SoFar | ResultSelection::Failed);
+    let reader = ResultReader {
         store,
         reading,
         id: None,
@@ -50,9 +50,9 @@ where
     }))
 }
 
-struct Reader {
-    store: Store,
-    reading: Reading,
+struct ResultReader {
+    store: JobStore,
+    reading: ResultSelection,
     /// The ID of the job, once it exists.
     id: Option<u32>,
     partitions: Vec<Partition>,
@@ -74,15 +74,15 @@ struct Partition {
     is_exhausted: bool,
 }
 
-impl Reader {
+impl ResultReader {
     async fn next(&mut self) -> Result<Option<Record>, Error> {
         // Right after a result, another one is likelier than the end of the job. So the first empty
         // read does not ask for the job's state.
         let mut backoff = POLL_INTERVAL;
         let mut may_have_ended = self.next_index == 0;
         if self.id.is_none() && self.is_final {
-            self.store.require().await?;
-            self.refresh().await?;
+            self.store.read_existing().await?;
+            self.refresh_status().await?;
         }
 
         loop {
@@ -106,7 +106,7 @@ impl Reader {
             }
             if !has_new {
                 if std::mem::replace(&mut may_have_ended, true) {
-                    self.refresh().await?;
+                    self.refresh_status().await?;
                 }
                 if !self.is_final {
                     backoff.pause().await;
@@ -117,7 +117,7 @@ impl Reader {
 
     /// Finds the job, and checks whether it has stopped.
     #[compile_once]
-    async fn refresh(&mut self) -> Result<(), Error> {
+    async fn refresh_status(&mut self) -> Result<(), Error> {
         let record =
             self.store.read().await?.filter(|record| self.id.is_none_or(|id| id == record.id));
         let status = match &record {
@@ -160,7 +160,8 @@ impl Reader {
 
     /// Fails if a stream of all results of a finished job has not had one for each input.
     fn require_every_result(&self) -> Result<(), Error> {
-        let is_whole = matches!(self.reading, Reading::AsTheyCome | Reading::InOrder);
+        let is_whole =
+            matches!(self.reading, ResultSelection::AsTheyCome | ResultSelection::InOrder);
         let Some(status) = self.finished.as_ref().filter(|_| is_whole) else { return Ok(()) };
 
         let name = &status.name;
@@ -180,7 +181,8 @@ impl Reader {
 
     fn take_due(&mut self) -> Option<Record> {
         let is_due = |record: &Record| {
-            self.reading == Reading::AsTheyCome || index_of(&record.message) == self.next_index
+            self.reading == ResultSelection::AsTheyCome
+                || index_of(&record.message) == self.next_index
         };
         let partition =
             self.partitions.iter_mut().find(|partition| partition.first().is_some_and(is_due))?;
@@ -214,11 +216,11 @@ impl Partition {
     }
 
     /// Reads the records between the cursor and those read ahead. Returns whether any is new.
-    async fn read(&mut self, reading: Reading) -> Result<bool, Error> {
+    async fn read(&mut self, reading: ResultSelection) -> Result<bool, Error> {
         let listing = match reading {
-            Reading::AsTheyCome => Listing::ResultsByCompletion,
-            Reading::InOrder | Reading::SoFar => Listing::ResultsByPosition,
-            Reading::Failed => Listing::Dead,
+            ResultSelection::AsTheyCome => Listing::ResultsByCompletion,
+            ResultSelection::InOrder | ResultSelection::SoFar => Listing::ResultsByPosition,
+            ResultSelection::Failed => Listing::Dead,
         };
 
         let ahead_start = self.ahead.keys().next().copied().unwrap_or(u64::MAX);

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Status;
 use crate::work::Worker;
-use crate::work::roster::{JOBS, Membership};
+use crate::work::roster::{JOB_WORKERS, Membership};
 
 /// The group that the processes join, each with its [`Entry`] as JSON.
-pub const GROUP: &str = JOBS.group;
+pub const GROUP: &str = JOB_WORKERS.group;
 
 /// One process that runs tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,5 +95,5 @@ pub async fn publish(
     jobs: impl Fn() -> Vec<JobEntry> + Send + Sync + 'static,
 ) -> Infallible {
     let jobs = Box::new(move || serde_json::json!(jobs()));
-    Membership::for_jobs(worker, althing.as_client(), Some(jobs)).keep().await
+    Membership::for_jobs(worker, althing.as_client(), Some(jobs)).stay_listed().await
 }

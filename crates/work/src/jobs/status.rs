@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::record::{Control, Record};
+use super::record::{Record, RunState};
 use crate::queue::Counts;
 
 /// The state of a job, and its tasks by state.
@@ -80,9 +80,9 @@ impl Status {
         let open = sum(|counts| counts.ready + counts.delayed);
 
         let phase = match record.control {
-            Control::Cancelled => Phase::Cancelled,
+            RunState::Cancelled => Phase::Cancelled,
             _ if record.is_complete && running + open == 0 => Phase::Finished,
-            Control::Draining | Control::Halted if running == 0 => Phase::Halted,
+            RunState::Draining | RunState::Halted if running == 0 => Phase::Halted,
             _ if record.is_complete => Phase::Running,
             _ => Phase::Submitting,
         };

@@ -16,7 +16,7 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use super::Options;
-use super::record::{Control, Record, Store};
+use super::record::{JobStore, Record, RunState};
 use crate::queue::engine::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX};
 use crate::queue::retry::{persist, persist_while_full};
 use crate::queue::{Feature, Message, Queue, check_message};
@@ -25,7 +25,7 @@ use crate::queue::{Feature, Message, Queue, check_message};
 const STICKY_PARTITIONS: u32 = 32;
 /// How long a submission that has repeated all known inputs waits for another one, before it marks
 /// a finished job as submitting again.
-const END_WAIT: Duration = Duration::from_millis(500);
+const FURTHER_INPUT_WAIT: Duration = Duration::from_millis(500);
 
 /// The result of a submission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct Submitted {
 }
 
 pub(super) async fn submit<I: Serialize, E: From<Error>>(
-    store: &Store,
+    store: &JobStore,
     options: &Options<I>,
     inputs: impl Stream<Item = Result<I, E>>,
 ) -> Result<Submitted, E> {
@@ -67,7 +67,7 @@ pub(super) async fn submit<I: Serialize, E: From<Error>>(
     loop {
         let has_matched =
             !submission.is_accepted && submission.count == submission.record.announced;
-        let limit = if has_matched { END_WAIT } else { Duration::MAX };
+        let limit = if has_matched { FURTHER_INPUT_WAIT } else { Duration::MAX };
         let Ok(chunk) = timeout(limit, chunks.next()).await else {
             submission.record_progress(submission.count, false).await?;
             continue;
@@ -84,7 +84,7 @@ pub(super) async fn submit<I: Serialize, E: From<Error>>(
             let message = Message::new(body).id(submission.count.to_string());
             check_message(&guarantees, &message)?;
 
-            let key = options.sticky_key.as_ref().map(|key| hash(FNV_START, &key(&input)));
+            let key = options.sticky_key.as_ref().map(|key| fnv_hash(FNV_START, &key(&input)));
             submission.push(key.map_or(0, partition_of), message).await?;
         }
         submission.flush().await?;
@@ -95,13 +95,13 @@ pub(super) async fn submit<I: Serialize, E: From<Error>>(
 }
 
 /// Creates the job, or checks that the existing one does the same.
-async fn open<I>(store: &Store, options: &Options<I>) -> Result<Record, Error> {
+async fn open<I>(store: &JobStore, options: &Options<I>) -> Result<Record, Error> {
     let partitions = if options.sticky_key.is_some() { STICKY_PARTITIONS } else { 1 };
     let new = Record {
         id: rand::random(),
         partitions,
         settings: options.settings.clone(),
-        control: Control::Open,
+        control: RunState::Open,
         stored: 0,
         announced: 0,
         digest: FNV_START,
@@ -124,19 +124,19 @@ async fn open<I>(store: &Store, options: &Options<I>) -> Result<Record, Error> {
 
     found.require_not_cancelled(store.name())?;
     if (&found.settings.description, found.partitions) != (&new.settings.description, partitions) {
-        return Err(conflict(store, "does something else"));
+        return Err(conflict_error(store, "does something else"));
     }
 
     let continued_at = match found.control {
-        Control::Open => found.continued_at,
+        RunState::Open => found.continued_at,
         _ => store.status_of(&found).await.map(|status| (status.done, status.failed))?,
     };
     // These are written with the first progress, after the inputs have been compared.
-    Ok(Record { settings: new.settings, control: Control::Open, continued_at, ..found })
+    Ok(Record { settings: new.settings, control: RunState::Open, continued_at, ..found })
 }
 
 struct Submission<'a> {
-    store: &'a Store,
+    store: &'a JobStore,
     record: Record,
     /// The number and the hash of the inputs so far.
     count: u64,
@@ -186,11 +186,11 @@ impl Partition {
 impl Submission<'_> {
     async fn push(&mut self, partition: u32, message: Message) -> Result<(), Error> {
         // JSON contains no NUL, so the boundaries between inputs count.
-        self.digest = hash(hash(self.digest, &message.body), &[0, partition as u8]);
+        self.digest = fnv_hash(fnv_hash(self.digest, &message.body), &[0, partition as u8]);
         self.count += 1;
 
         if self.count == self.record.announced && self.digest != self.record.digest {
-            return Err(conflict(self.store, "has other inputs"));
+            return Err(conflict_error(self.store, "has other inputs"));
         }
 
         let partition = &mut self.partitions[partition as usize];
@@ -222,7 +222,7 @@ impl Submission<'_> {
 
     async fn finish(&mut self) -> Result<(), Error> {
         if self.count < self.record.announced {
-            return Err(conflict(self.store, "has more inputs"));
+            return Err(conflict_error(self.store, "has more inputs"));
         }
         self.record_progress(self.count, true).await
     }
@@ -250,7 +250,7 @@ impl Submission<'_> {
             }
 
             let found = self.store.read().await?.filter(|found| found.id == record.id);
-            let found = found.unwrap_or(Record { control: Control::Cancelled, ..record });
+            let found = found.unwrap_or(Record { control: RunState::Cancelled, ..record });
             if let Err(cancelled) = found.require_not_cancelled(self.store.name()) {
                 // The last batch may have arrived after the cancellation deleted the tasks.
                 self.store.for_each_queue(&found, |queue| Box::pin(queue.purge())).await?;
@@ -271,12 +271,12 @@ impl Submission<'_> {
 #[doc(hidden)]
 pub const CONFLICT_HINT: &str = "use another name, or delete that job first";
 
-fn conflict(store: &Store, difference: &str) -> Error {
+fn conflict_error(store: &JobStore, difference: &str) -> Error {
     Error::new(ErrorKind::Input, format!("the job `{}` exists and {difference}", store.name()))
         .with_hint(CONFLICT_HINT)
 }
 
-fn second_submitter(store: &Store) -> Error {
+fn second_submitter(store: &JobStore) -> Error {
     Error::new(ErrorKind::Busy, format!("another client is submitting the job `{}`", store.name()))
         .with_hint("wait until it has ended, or use another name")
 }
@@ -284,7 +284,7 @@ fn second_submitter(store: &Store) -> Error {
 const FNV_START: u64 = 0xcbf2_9ce4_8422_2325;
 
 /// Continues an FNV-1a hash. It is stored, so it must not depend on the build.
-fn hash(state: u64, bytes: &[u8]) -> u64 {
+fn fnv_hash(state: u64, bytes: &[u8]) -> u64 {
     let mut hasher = fnv::FnvHasher::with_key(state);
     hasher.write(bytes);
     hasher.finish()
@@ -301,6 +301,6 @@ mod tests {
 
     #[test]
     fn the_stored_hash_never_changes() {
-        assert_eq!(hash(hash(FNV_START, b"foo"), b"bar"), 0x8594_4171_f739_67e8);
+        assert_eq!(fnv_hash(fnv_hash(FNV_START, b"foo"), b"bar"), 0x8594_4171_f739_67e8);
     }
 }

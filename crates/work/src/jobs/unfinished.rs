@@ -5,7 +5,7 @@ use althing_macros::compile_once;
 use serde::de::DeserializeOwned;
 
 use super::Job;
-use super::record::Store;
+use super::record::JobStore;
 use super::task::{decode, index_of};
 use crate::queue::retry::persist;
 use crate::queue::{Message, Stage};
@@ -27,10 +27,10 @@ impl<I: DeserializeOwned, O> Job<I, O> {
 
 #[compile_once]
 async fn for_each_message(
-    store: &Store,
+    store: &JobStore,
     visit: &mut (dyn FnMut(&Message) -> Result<(), Error> + Send),
 ) -> Result<(), Error> {
-    for queue in store.queues(&store.require().await?) {
+    for queue in store.queues(&store.read_existing().await?) {
         // A partition that has got no task has no queue to look into.
         if persist(|| queue.counts()).await?.sent == 0 {
             continue;

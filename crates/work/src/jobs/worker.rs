@@ -23,16 +23,18 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{sleep, timeout};
 
-use super::record::{Control, Record, Store};
+use super::record::{JobStore, Record, RunState};
 use super::task::{Next, decode, index_of};
 use super::{Crashes, Failed, Slots, Task};
-use crate::queue::retry::{Denials, persist};
+use crate::queue::retry::{RecentDenials, persist};
 use crate::queue::{Consumer, Delivery, Settled};
 use crate::work::roster::{Membership, Source};
-use crate::work::{self, Ending, Finish, Interrupt, Limits, Run, spawn_aborting_on_drop};
+use crate::work::{
+    self, AttemptEnd, AttemptLimits, Ending, Interrupt, Run, spawn_aborting_on_drop,
+};
 
 /// The number of workers that a task may kill before it fails.
-const ATTEMPTS_MAX: u32 = 3;
+const CRASHES_PER_TASK_MAX: u32 = 3;
 /// The limit in the engine for a worker that counts its [`Crashes`] itself. No task reaches it.
 const UNCOUNTED_ATTEMPTS_MAX: u32 = 1_000_000;
 /// The first and the longest interval at which a worker reads the state of its job.
@@ -45,7 +47,7 @@ const PARTITION_WAIT: Duration = Duration::from_millis(30);
 /// How long a worker keeps all slots for a task that must run alone, which another may have taken.
 const SLOT_RESERVATION_TIME: Duration = Duration::from_secs(2);
 /// How many earlier jobs a waiting worker checks for a failure.
-const CHAIN_MAX: usize = 16;
+const CHECKED_PREDECESSORS_MAX: usize = 16;
 /// How long the results of short tasks gather, so that they share one sync of the engine.
 const RESULT_BATCH_WINDOW: Duration = Duration::from_millis(20);
 /// A larger result keeps its slot until it is stored, which bounds the memory of a worker.
@@ -55,7 +57,7 @@ const DETACHED_BYTES_MAX: usize = 16 << 10;
 #[derive(Debug)]
 #[must_use = "call `run` to start it"]
 pub struct Worker<I, O> {
-    store: Store,
+    store: JobStore,
     worker: work::Worker,
     id: Option<u32>,
     gate: Option<Arc<dyn Gate>>,
@@ -71,7 +73,7 @@ pub trait Gate: std::fmt::Debug + Send + Sync {
 }
 
 impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker<I, O> {
-    pub(super) fn new(store: Store) -> Self {
+    pub(super) fn new(store: JobStore) -> Self {
         let worker = work::Worker::new(1).grace(Duration::ZERO);
         Self { store, worker, id: None, gate: None, crashes: None, types: PhantomData }
     }
@@ -152,7 +154,7 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
     /// Keeps this worker in the roster until `work` ends.
     #[doc(hidden)]
     pub async fn listed_during<T>(&self, work: impl Future<Output = T>) -> T {
-        Membership::for_jobs(&self.worker, &self.store.client, None).during(work).await
+        Membership::for_jobs(&self.worker, &self.store.client, None).stay_listed_during(work).await
     }
 
     async fn work<F>(
@@ -190,7 +192,7 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
             let mut serving = pin!(run.serve(&store.client, stop, source.offers(), start));
             tokio::select! {
                 result = &mut serving => result,
-                result = source.follow() => {
+                result = source.follow_job_state() => {
                     run.interrupt();
                     result.and(serving.await)
                 }
@@ -211,7 +213,7 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
                 found if self.id.is_some() && self.id != found.as_ref().map(|record| record.id) => {
                     return Ok(None);
                 }
-                Some(found) => match self.store.check(found.id).await? {
+                Some(found) => match self.store.status_after_due_halt(found.id).await? {
                     Some((_, status)) if status.phase.has_stopped() => return Ok(None),
                     Some((record, _))
                         if may_start(&self.store, record.settings.after.clone()).await? =>
@@ -226,7 +228,8 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
         };
 
         let crashes = self.crashes.clone();
-        let attempts = if crashes.is_some() { UNCOUNTED_ATTEMPTS_MAX } else { ATTEMPTS_MAX };
+        let attempts =
+            if crashes.is_some() { UNCOUNTED_ATTEMPTS_MAX } else { CRASHES_PER_TASK_MAX };
         let mut consumers = Vec::new();
         for queue in self.store.queues(&record) {
             let builder = queue.consumer().lease(record.settings.lease).attempts(attempts);
@@ -248,10 +251,13 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
 
 /// Returns whether the job that must come first has succeeded. Fails if it no longer can.
 #[compile_once]
-pub(super) async fn may_start(store: &Store, mut earlier: Option<String>) -> Result<bool, Error> {
-    for depth in 0..CHAIN_MAX {
+pub(super) async fn may_start(
+    store: &JobStore,
+    mut earlier: Option<String>,
+) -> Result<bool, Error> {
+    for depth in 0..CHECKED_PREDECESSORS_MAX {
         let Some(name) = earlier else { return Ok(depth == 0) };
-        earlier = match store.sibling(&name).status().await? {
+        earlier = match store.for_other_job(&name).status().await? {
             Some(status) if status.has_succeeded() => return Ok(depth == 0),
             // A job that has not started may itself wait for one that has failed.
             Some(status) if !status.phase.has_stopped() => {
@@ -271,7 +277,7 @@ pub(super) async fn may_start(store: &Store, mut earlier: Option<String>) -> Res
 }
 
 /// A task, the slots that it needs, and the gate's permit.
-type Offer = (Delivery, OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
+type ClaimedTask = (Delivery, OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 /// A worker's work on one job.
 struct JobSource {
@@ -285,10 +291,10 @@ struct JobSource {
 
 /// What the source shares with its tasks.
 struct RunningJob {
-    store: Store,
+    store: JobStore,
     record: Record,
     /// The newest known revision of the record, and its control.
-    control: watch::Sender<(u64, Control)>,
+    control: watch::Sender<(u64, RunState)>,
     /// Why a task was handed back.
     refusal: watch::Sender<Option<String>>,
     run: Arc<Run>,
@@ -298,8 +304,8 @@ struct RunningJob {
 impl JobSource {
     /// Follows the state of the job and its machines. Returns when the work is over.
     #[compile_once]
-    async fn follow(&self) -> Result<(), Error> {
-        let mut denials = Denials::default();
+    async fn follow_job_state(&self) -> Result<(), Error> {
+        let mut denials = RecentDenials::default();
         while denials.tolerate(self.watch(&self.job.run.worker.machine).await).await?.is_none() {}
         Ok(())
     }
@@ -312,12 +318,12 @@ impl JobSource {
 
         loop {
             // This also sees the failures that no worker stores, and those before the last input.
-            let Some((record, status)) = store.check(first.id).await? else {
+            let Some((record, status)) = store.status_after_due_halt(first.id).await? else {
                 return Ok(());
             };
-            self.job.observe(&record);
+            self.job.publish_run_state(&record);
             let mut changes = control.subscribe();
-            if status.phase.has_stopped() || record.control == Control::Halted {
+            if status.phase.has_stopped() || record.control == RunState::Halted {
                 return Ok(());
             }
 
@@ -342,7 +348,7 @@ impl JobSource {
         machine: &str,
         membership: &mut Option<Guard>,
     ) -> Result<(), Error> {
-        let workers = self.job.store.workers();
+        let workers = self.job.store.worker_group();
         let lease = self.job.record.settings.lease;
         let mut members = persist(|| workers.members()).await?;
 
@@ -369,7 +375,7 @@ impl JobSource {
     }
 
     /// Offers tasks until one is handed back.
-    fn offers(&self) -> BoxStream<'_, Result<Offer, Error>> {
+    fn offers(&self) -> BoxStream<'_, Result<ClaimedTask, Error>> {
         let next = move |mut partition| async move {
             self.next_offer(&mut partition).await.map(|offer| Some((offer, partition)))
         };
@@ -382,20 +388,20 @@ impl JobSource {
     ///
     /// A crash costs every running task an attempt. A task on its last attempt therefore runs
     /// alone, so that only an input that kills workers fails for it.
-    async fn next_offer(&self, partition: &mut usize) -> Result<Offer, Error> {
+    async fn next_offer(&self, partition: &mut usize) -> Result<ClaimedTask, Error> {
         let slots = &self.job.run.worker.slots;
         let mut control = self.job.control.subscribe();
-        let mut denials = Denials::default();
+        let mut denials = RecentDenials::default();
         let mut wanted = 1;
 
         // The gate is asked only once a slot is free, so it knows how the slot's last task has
         // ended.
-        slots.free().await;
+        slots.wait_for_free_slot().await;
         let passed = OptionFuture::from(self.gate.as_ref().map(|gate| gate.pass())).await;
 
         loop {
             // The sender outlives this call.
-            let _ = control.wait_for(|(_, control)| *control == Control::Open).await;
+            let _ = control.wait_for(|(_, control)| *control == RunState::Open).await;
 
             // Waiting for a task without a slot lets other jobs use it. All slots stay reserved for
             // a while, or another job would take them before the task that needs them returns.
@@ -415,7 +421,7 @@ impl JobSource {
                 None => slots.take(wanted).await,
             };
 
-            match permit.filter(|_| control.borrow().1 == Control::Open) {
+            match permit.filter(|_| control.borrow().1 == RunState::Open) {
                 Some(permit) => return Ok((delivery, permit, passed)),
                 // After an error the task returns with its lease.
                 None => drop(delivery.release().await),
@@ -459,7 +465,7 @@ impl JobSource {
 
 impl RunningJob {
     /// Publishes the control of `record`, unless a newer one is known.
-    fn observe(&self, record: &Record) {
+    fn publish_run_state(&self, record: &Record) {
         self.control.send_if_modified(|(revision, control)| {
             let is_changed = record.revision > *revision && record.control != *control;
             if record.revision > *revision {
@@ -471,7 +477,7 @@ impl RunningJob {
 
     async fn run_task<I, O, F>(
         self: Arc<Self>,
-        (delivery, _slots, _passed): Offer,
+        (delivery, _slots, _passed): ClaimedTask,
         handler: Arc<impl Fn(Task<I>) -> F>,
     ) -> Result<(), Error>
     where
@@ -492,12 +498,12 @@ impl RunningJob {
             handler(task).await
         };
 
-        let limits = Limits { lost: delivery.lease_lost(), deadline: None };
+        let limits = AttemptLimits { lost: delivery.lease_lost(), deadline: None };
         let result = match self.run.supervise(limits, &interrupt, delivery.span(), work).await {
-            Finish::Returned(result) => result,
-            Finish::Panicked(message) => Err(format!("the task panicked: {message}").into()),
-            Finish::Interrupted(Ending::Stop, Some(failed)) => Err(failed),
-            Finish::Interrupted(..) => return Ok(()),
+            AttemptEnd::Returned(result) => result,
+            AttemptEnd::Panicked(message) => Err(format!("the task panicked: {message}").into()),
+            AttemptEnd::Interrupted(Ending::Stop, Some(failed)) => Err(failed),
+            AttemptEnd::Interrupted(..) => return Ok(()),
         };
 
         match result {
@@ -522,7 +528,9 @@ impl RunningJob {
 
     fn is_last_attempt(&self, delivery: &Delivery) -> bool {
         match &self.crashes {
-            Some(crashes) => crashes.of(index_of(delivery.message())) + 1 >= ATTEMPTS_MAX,
+            Some(crashes) => {
+                crashes.count_for(index_of(delivery.message())) + 1 >= CRASHES_PER_TASK_MAX
+            }
             None => delivery.is_last_attempt(),
         }
     }
@@ -542,7 +550,7 @@ impl RunningJob {
 
     /// Stores a result, and waits for that if the next task depends on it.
     async fn finish<O: Serialize>(&self, delivery: Delivery, result: Result<O, Failed<O>>) {
-        let halt = self.record.settings.halt.filter(|halt| halt.counts(result.is_err()));
+        let halt = self.record.settings.halt.filter(|halt| halt.counts_outcome(result.is_err()));
         let must_be_stored = halt.is_some() || self.is_last_attempt(&delivery);
         let (settled, bytes) = store_result(delivery, result);
 
@@ -554,9 +562,9 @@ impl RunningJob {
         let _ = settled.await;
 
         if halt.is_some()
-            && let Ok(Some((record, _))) = self.store.check(self.record.id).await
+            && let Ok(Some((record, _))) = self.store.status_after_due_halt(self.record.id).await
         {
-            self.observe(&record);
+            self.publish_run_state(&record);
         }
     }
 }

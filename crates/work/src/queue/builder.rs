@@ -8,9 +8,9 @@ use althing_macros::compile_once;
 
 use super::claims::Claimer;
 use super::engine::{BATCH_MESSAGES_MAX, ConsumerSettings, Feature, Message, Policy};
-use super::inventory::Inventory;
-use super::pace::Pace;
-use super::rules::Rules;
+use super::inventory::ConsumerState;
+use super::pace::RateLimiter;
+use super::rules::ConsumerRules;
 use super::{Consumer, Queue, tasks};
 
 /// The settings of a new consumer. [`Queue::consumer`] creates it.
@@ -21,7 +21,7 @@ use super::{Consumer, Queue, tasks};
 pub struct ConsumerBuilder {
     queue: Queue,
     settings: ConsumerSettings,
-    rules: Rules,
+    rules: ConsumerRules,
     poll: Option<Duration>,
     isolates: bool,
     follows_policy: bool,
@@ -31,7 +31,7 @@ pub struct ConsumerBuilder {
 
 impl ConsumerBuilder {
     pub(super) fn new(queue: Queue) -> Self {
-        let rules = Rules::default();
+        let rules = ConsumerRules::default();
         let settings = ConsumerSettings {
             lease: Duration::from_secs(30),
             attempts_max: rules.attempts_max,
@@ -102,7 +102,7 @@ impl ConsumerBuilder {
 
     /// Sets all settings that `policy` has, for this consumer only.
     pub fn policy(mut self, policy: Policy) -> Self {
-        self.rules = self.rules.with(policy);
+        self.rules = self.rules.with_policy(policy);
         self
     }
 
@@ -174,13 +174,13 @@ impl ConsumerBuilder {
         let is_standalone = job_linger.is_none();
 
         let inventory =
-            Arc::new(Inventory::new(name.clone(), settings, rules, is_standalone, guarantees));
+            Arc::new(ConsumerState::new(name.clone(), settings, rules, is_standalone, guarantees));
         inventory.update(|state| state.wants_isolation = isolates);
 
         let source = Claimer {
             inventory: inventory.clone(),
             queues: queues.clone(),
-            pace: Pace::new(queue.client.kv(), name, inventory.settings.lease),
+            pace: RateLimiter::new(queue.client.kv(), name, inventory.settings.lease),
             keeps_group: is_standalone,
             own_rules: follows_policy.then_some(rules),
             poll: poll.map(|interval| interval.clamp(Duration::from_millis(1), Message::DELAY_MAX)),

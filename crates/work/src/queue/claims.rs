@@ -11,11 +11,11 @@ use tokio::time::sleep;
 use super::engine::{
     ClaimOptions, Claimed, ConsumerSettings, Feature, MessageQueues, Outcome, Subscription,
 };
-use super::inventory::{Inventory, State};
-use super::pace::Pace;
+use super::inventory::{ConsumerState, State};
+use super::pace::RateLimiter;
 use super::renewals::Renewer;
-use super::retry::Failures;
-use super::rules::{EXPIRED_REASON, Failure, Rules};
+use super::retry::ConsecutiveFailures;
+use super::rules::{ConsumerRules, EXPIRED_REASON, FailedAttempt};
 use super::telemetry;
 
 /// The interval at which a consumer reads its group's policy. Where there is none, it checks after
@@ -26,17 +26,17 @@ const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const PRIORITY_TIMES: (Duration, Duration) =
     (Duration::from_millis(50), Duration::from_millis(500));
 /// The time that a broker gets to finish deleting a group, before it is created again.
-const DELETION_TIME: Duration = Duration::from_secs(1);
+const GROUP_DELETION_WAIT: Duration = Duration::from_secs(1);
 
 /// Fetches the messages of one consumer from the engine.
 pub(super) struct Claimer {
-    pub(super) inventory: Arc<Inventory>,
+    pub(super) inventory: Arc<ConsumerState>,
     pub(super) queues: Arc<dyn MessageQueues>,
-    pub(super) pace: Pace,
+    pub(super) pace: RateLimiter,
     /// Whether a group that has vanished is created again.
     pub(super) keeps_group: bool,
     /// The consumer's own settings, if the group's policy replaces them.
-    pub(super) own_rules: Option<Rules>,
+    pub(super) own_rules: Option<ConsumerRules>,
     pub(super) poll: Option<Duration>,
 }
 
@@ -49,20 +49,21 @@ pub(super) struct ActiveSubscription {
 }
 
 /// What a consumer does next.
-enum Demand {
+enum NextAction {
     Claim(usize),
     Subscribe,
 }
 
 impl Claimer {
     pub(super) async fn subscribe(&self) -> Result<ActiveSubscription, Error> {
-        let Inventory { name, settings, .. } = &*self.inventory;
+        let ConsumerState { name, settings, .. } = &*self.inventory;
         if self.reads_policy() {
             self.read_policy().await?;
         }
 
-        let (rules, isolates) = self.inventory.with(|state| (state.rules, must_isolate(state)));
-        let attempts_max = self.options(rules, isolates).attempts_max;
+        let (rules, isolates) =
+            self.inventory.update_without_waking(|state| (state.rules, must_isolate(state)));
+        let attempts_max = self.claim_options(rules, isolates).attempts_max;
         let settings = ConsumerSettings { attempts_max, ..settings.clone() };
 
         let engine = self.queues.subscribe(name, &settings).await?;
@@ -72,11 +73,11 @@ impl Claimer {
 
     /// Like [`Self::subscribe`], until it succeeds.
     pub(super) async fn subscribe_again(&self) -> ActiveSubscription {
-        let mut failures = Failures::default();
+        let mut failures = ConsecutiveFailures::default();
         loop {
             match self.subscribe().await {
                 Ok(subscribed) => return subscribed,
-                Err(error) => self.report(&mut failures, error).await,
+                Err(error) => self.pause_or_report_error(&mut failures, error).await,
             }
             self.inventory.wait_until(|state| state.error.is_none().then_some(())).await;
         }
@@ -89,7 +90,7 @@ impl Claimer {
         let inventory = &self.inventory;
         let ActiveSubscription { engine, isolates, .. } = subscribed;
         let prefetch_max = inventory.settings.prefetch_max;
-        let mut failures = Failures::default();
+        let mut failures = ConsecutiveFailures::default();
         let mut checked = clock::now();
         let mut is_stale = false;
 
@@ -100,18 +101,19 @@ impl Claimer {
                 let is_outdated = is_stale || must_isolate(state) != *isolates;
                 match (state.is_closed, is_outdated && state.holds.is_empty()) {
                     (true, _) => None,
-                    (false, true) => Some(Demand::Subscribe),
-                    (false, false) => state.start_claim(prefetch_max).map(Demand::Claim),
+                    (false, true) => Some(NextAction::Subscribe),
+                    (false, false) => state.start_claim(prefetch_max).map(NextAction::Claim),
                 }
             };
-            let Demand::Claim(limit) = inventory.wait_until(demand).await else { return };
+            let NextAction::Claim(limit) = inventory.wait_until(demand).await else { return };
 
             // The policy can have changed during long work.
             if self.reads_policy() && clock::since(checked) > 2 * GROUP_CHECK_INTERVAL {
                 let _ = self.read_policy().await;
             }
 
-            let options = self.options(inventory.with(|state| state.rules), *isolates);
+            let options =
+                self.claim_options(inventory.update_without_waking(|state| state.rules), *isolates);
             let found = self.claim_once(subscribed, limit, wait, options).await;
 
             let idle = matches!(found, Ok(0)).then(|| engine.idle(options)).flatten();
@@ -140,12 +142,12 @@ impl Claimer {
             }
 
             match found {
-                Ok(_) => failures = Failures::default(),
-                Err(error) => self.report(&mut failures, error).await,
+                Ok(_) => failures = ConsecutiveFailures::default(),
+                Err(error) => self.pause_or_report_error(&mut failures, error).await,
             }
             if let Some(idle) = idle {
                 idle.await;
-                inventory.with(|state| state.empty_until = Duration::ZERO);
+                inventory.update_without_waking(|state| state.empty_until = Duration::ZERO);
             }
         }
     }
@@ -160,13 +162,13 @@ impl Claimer {
     ) -> Result<usize, Error> {
         let inventory = &self.inventory;
         let start = clock::now();
-        let (attempts_max, is_awaited) = inventory.with(|state| {
+        let (attempts_max, is_awaited) = inventory.update_without_waking(|state| {
             (state.rules.attempts_max, state.has_lower_priority && start >= state.empty_until)
         });
         let wait = if is_awaited { wait.min(PRIORITY_TIMES.0) } else { wait };
 
-        let interval = inventory.with(|state| state.rules.interval());
-        let limit = interval.map(Pace::turn_size).map_or(limit, |size| size.min(limit));
+        let interval = inventory.update_without_waking(|state| state.rules.start_interval());
+        let limit = interval.map(RateLimiter::turn_size).map_or(limit, |size| size.min(limit));
 
         let mut claimed = engine.claim_with(limit, wait, options).await;
         telemetry::record_receive(&inventory.name, start, &claimed);
@@ -174,8 +176,10 @@ impl Claimer {
         let count = messages.len();
 
         let term = Term::new(start, inventory.settings.lease);
-        let admitted = self.admit(&mut messages, interval, term).await;
-        if *isolates && inventory.with(|state| state.has_crashed(&messages, attempts_max)) {
+        let admitted = self.admit_and_pace(&mut messages, interval, term).await;
+        if *isolates
+            && inventory.update_without_waking(|state| state.has_crashed(&messages, attempts_max))
+        {
             let name = &inventory.name;
             logging::warn!("a message of {name} was in a crash; its last attempt runs alone");
         }
@@ -191,7 +195,7 @@ impl Claimer {
     }
 
     /// Keeps the messages that may start, and waits for their turn.
-    async fn admit(
+    async fn admit_and_pace(
         &self,
         messages: &mut Vec<Claimed>,
         interval: Option<Duration>,
@@ -203,13 +207,13 @@ impl Claimer {
             messages.extract_if(.., |claimed| claimed.message.has_expired())
         {
             let id = message.id.as_deref();
-            let failure = Failure { id, attempt, reason: &EXPIRED_REASON, delay: None };
-            let outcome = failure.report(Some(&inventory.name));
+            let failure = FailedAttempt { id, attempt, reason: &EXPIRED_REASON, delay: None };
+            let outcome = failure.log_and_outcome(Some(&inventory.name));
             inventory.update(|state| state.settle_unstarted(receipt, term, outcome));
         }
 
         let Some(interval) = interval.filter(|_| !messages.is_empty()) else { return Ok(()) };
-        let has_turn = self.pace.take(messages.len() as u32, interval).await;
+        let has_turn = self.pace.wait_for_turn(messages.len() as u32, interval).await;
         if !matches!(has_turn, Ok(true)) {
             for Claimed { receipt, .. } in messages.drain(..) {
                 inventory.update(|state| state.settle_unstarted(receipt, term, Outcome::Release));
@@ -221,7 +225,11 @@ impl Claimer {
     /// Waits until the rate limit allows a claim. The group counts as empty meanwhile, so that a
     /// queue of lower priority is served.
     async fn wait_for_pace(&self) {
-        let pause = || self.pace.pause(self.inventory.with(|state| state.rules.interval())?);
+        let pause = || {
+            self.pace.time_until_next_turn(
+                self.inventory.update_without_waking(|state| state.rules.start_interval())?,
+            )
+        };
         while let Some(pause) = pause() {
             self.inventory.update(|state| state.empty_until = clock::now() + pause);
             sleep(pause.min(GROUP_CHECK_INTERVAL)).await;
@@ -231,7 +239,7 @@ impl Claimer {
         }
     }
 
-    fn options(&self, rules: Rules, isolates: bool) -> ClaimOptions {
+    fn claim_options(&self, rules: ConsumerRules, isolates: bool) -> ClaimOptions {
         let mut options = ClaimOptions::new(&self.inventory.settings);
         options.attempts_max = rules.attempts_max.saturating_add(isolates.into());
         (options.running_max, options.poll) = (rules.running_max, self.poll);
@@ -249,7 +257,7 @@ impl Claimer {
         };
 
         if let Some(own) = self.own_rules {
-            let rules = Rules { stored: control.policy, ..own.with(control.policy) };
+            let rules = ConsumerRules { stored: control.policy, ..own.with_policy(control.policy) };
             self.inventory.update(|state| state.rules = rules);
         }
         Ok(true)
@@ -262,7 +270,7 @@ impl Claimer {
             return Ok(false);
         }
 
-        sleep(DELETION_TIME).await;
+        sleep(GROUP_DELETION_WAIT).await;
         logging::warn!(
             "the group {name} was deleted or the engine lost it, so its messages are gone; \
              creating it again"
@@ -273,7 +281,7 @@ impl Claimer {
     }
 
     /// Pauses after an error that may pass, and gives any other to the next receiver.
-    async fn report(&self, failures: &mut Failures, error: Error) {
+    async fn pause_or_report_error(&self, failures: &mut ConsecutiveFailures, error: Error) {
         if failures.may_retry(&error) {
             self.inventory.update(|state| state.outage = Some(error.clone()));
             failures.pause("cannot receive messages", &error).await;

@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::Delivery;
-use super::inventory::{Inventory, KnownTasks, State};
+use super::inventory::{ConsumerState, KnownTasks, State};
 
 /// Maximum time that [`Consumer::close`] waits for the engine.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,13 +27,13 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct Consumer {
     /// One for each group, by falling priority.
-    inventories: Vec<Arc<Inventory>>,
+    inventories: Vec<Arc<ConsumerState>>,
     /// The connection of the first group.
     pub(crate) client: Client,
 }
 
 impl Consumer {
-    pub(super) fn new(client: Client, inventory: Arc<Inventory>) -> Self {
+    pub(super) fn new(client: Client, inventory: Arc<ConsumerState>) -> Self {
         Self { inventories: vec![inventory], client }
     }
 
@@ -118,7 +118,7 @@ impl Consumer {
     }
 
     /// Returns its groups, for people to read.
-    pub(crate) fn names(&self) -> String {
+    pub(crate) fn describe_groups(&self) -> String {
         Vec::from_iter(self.inventories.iter().map(|inventory| inventory.name.to_string()))
             .join(",")
     }
@@ -145,9 +145,9 @@ impl Consumer {
         let is_busy = |state: &mut State| state.is_claiming || !state.holds.is_empty();
 
         for inventory in &self.inventories {
-            if inventory.with(is_paced)
+            if inventory.update_without_waking(is_paced)
                 && let Some(counts) = self.client.queues().await?.counts(&inventory.name).await?
-                && (counts.ready > 0 || inventory.with(is_busy))
+                && (counts.ready > 0 || inventory.update_without_waking(is_busy))
             {
                 return Ok(true);
             }

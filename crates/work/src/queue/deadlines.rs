@@ -7,10 +7,10 @@ use std::time::Duration;
 use althing_engine_api::clock;
 
 use super::engine::{GroupName, Outcome, Receipt};
-use super::rules::{Failure, overdue_reason};
+use super::rules::{FailedAttempt, overdue_reason};
 
 /// How long after its time limit a holder can still end a delivery itself.
-const GRACE: Duration = Duration::from_secs(3);
+const TIME_LIMIT_GRACE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(super) struct Deadlines(BTreeMap<Receipt, Deadline>);
@@ -24,7 +24,7 @@ pub(super) struct Deadline {
     pub(super) cleanup: Duration,
     pub(super) id: Option<String>,
     pub(super) attempt: u32,
-    /// See [`Failure::delay`].
+    /// See [`FailedAttempt::delay`].
     pub(super) delay: Option<Duration>,
 }
 
@@ -45,7 +45,7 @@ impl Deadlines {
     pub(super) fn take_overdue(&mut self) -> Vec<(Receipt, Deadline)> {
         let is_overdue = |deadline: &Deadline| {
             clock::since(deadline.start)
-                > deadline.limit.saturating_add(deadline.cleanup).saturating_add(GRACE)
+                > deadline.limit.saturating_add(deadline.cleanup).saturating_add(TIME_LIMIT_GRACE)
         };
         self.0.extract_if(.., |_, deadline| is_overdue(deadline)).collect()
     }
@@ -53,9 +53,10 @@ impl Deadlines {
 
 impl Deadline {
     /// Logs the failure, and returns its outcome.
-    pub(super) fn report(&self, queue: &GroupName) -> Outcome {
+    pub(super) fn log_and_fail(&self, queue: &GroupName) -> Outcome {
         let id = self.id.as_deref();
         let reason = &overdue_reason(self.limit);
-        Failure { id, attempt: self.attempt, reason, delay: self.delay }.report(Some(queue))
+        FailedAttempt { id, attempt: self.attempt, reason, delay: self.delay }
+            .log_and_outcome(Some(queue))
     }
 }

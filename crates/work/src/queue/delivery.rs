@@ -13,9 +13,9 @@ use tokio::sync::oneshot;
 
 use super::deadlines::Deadline;
 use super::engine::{AttemptRecord, Claimed, Feature, GroupName, Message, Outcome, Policy};
-use super::hold::Hold;
-use super::inventory::{Inventory, QueuedOutcome};
-use super::rules::{Failure, Rules, overdue_reason, storable_reason};
+use super::hold::MessageLease;
+use super::inventory::{ConsumerState, QueuedOutcome};
+use super::rules::{ConsumerRules, FailedAttempt, overdue_reason, storable_reason};
 use super::telemetry;
 
 /// A leased message. The lease renews itself until the delivery ends.
@@ -25,21 +25,21 @@ use super::telemetry;
 #[derive(Debug)]
 #[must_use = "dropping a delivery gives its message back"]
 pub struct Delivery {
-    inventory: Arc<Inventory>,
+    inventory: Arc<ConsumerState>,
     claimed: Claimed,
     /// `None` once the outcome is queued.
-    pub(crate) hold: Option<Arc<Hold>>,
-    rules: Rules,
+    pub(crate) hold: Option<Arc<MessageLease>>,
+    rules: ConsumerRules,
     received: Duration,
     releases_on_drop: bool,
     /// Whether a retry costs an attempt.
     is_counted: bool,
-    pub(crate) labels: Labels,
+    pub(crate) labels: AttemptLabels,
 }
 
 /// What a worker adds to the record of an attempt.
 #[derive(Debug, Default)]
-pub(crate) struct Labels {
+pub(crate) struct AttemptLabels {
     pub(crate) task: Option<Arc<str>>,
     /// Replaces the host name.
     pub(crate) machine: Option<Arc<str>>,
@@ -49,20 +49,20 @@ pub(crate) struct Labels {
 
 impl Delivery {
     pub(super) fn new(
-        inventory: Arc<Inventory>,
+        inventory: Arc<ConsumerState>,
         claimed: Claimed,
-        hold: Arc<Hold>,
-        rules: Rules,
+        hold: Arc<MessageLease>,
+        rules: ConsumerRules,
     ) -> Self {
         let mut delivery = Self {
             inventory,
             claimed,
             hold: Some(hold),
-            rules: Rules { time_limit: None, ..rules },
+            rules: ConsumerRules { time_limit: None, ..rules },
             received: clock::now(),
             releases_on_drop: false,
             is_counted: true,
-            labels: Labels::default(),
+            labels: AttemptLabels::default(),
         };
         delivery.set_time_limit(rules.time_limit);
         delivery
@@ -109,9 +109,9 @@ impl Delivery {
     /// 30% of the lease, at most 10 seconds, or 3 seconds after the time limit.
     pub async fn lost(&self) {
         let Some(hold) = &self.hold else { return };
-        let Some(limit) = self.rules.time_limit else { return hold.lost().await };
+        let Some(limit) = self.rules.time_limit else { return hold.wait_until_lost().await };
         tokio::select! {
-            () = hold.lost() => {}
+            () = hold.wait_until_lost() => {}
             () = clock::wait_until(self.received.saturating_add(limit)) => {}
         }
     }
@@ -142,7 +142,8 @@ impl Delivery {
         let delay = Some(self.rules.delay_after(attempt))
             .filter(|delay| self.can_retry_in(delay.saturating_add(limit)));
         let deadline = Deadline { start, limit, cleanup: Duration::ZERO, id, attempt, delay };
-        self.inventory.with(|state| state.deadlines.insert(self.claimed.receipt, deadline));
+        self.inventory
+            .update_without_waking(|state| state.deadlines.insert(self.claimed.receipt, deadline));
     }
 
     /// Returns a new span for processing this message. With the feature `opentelemetry`, it
@@ -153,7 +154,7 @@ impl Delivery {
 
     /// Completes the message.
     pub fn done(mut self) -> Settled {
-        self.end(|_| Outcome::Done { result: None })
+        self.settle_with(|_| Outcome::Done { result: None })
     }
 
     /// Reports a failed attempt. The message returns after the back-off. After the last attempt it
@@ -165,7 +166,7 @@ impl Delivery {
 
     /// Like [`Delivery::retry`], with this delay instead of the back-off.
     pub fn retry_after(mut self, delay: Duration, reason: impl fmt::Display) -> Settled {
-        self.end(|delivery| delivery.failure(Some(delay), &reason))
+        self.settle_with(|delivery| delivery.failure_outcome(Some(delay), &reason))
     }
 
     /// Gives the message back after `delay`, without counting an attempt. It keeps blocking its
@@ -173,20 +174,20 @@ impl Delivery {
     pub fn postpone(mut self, delay: Duration, reason: impl fmt::Display) -> Settled {
         self.is_counted = false;
         let delay = self.message().time_left().map_or(delay, |left| left.min(delay));
-        self.end(|delivery| {
-            delivery.record(Some(&reason));
+        self.settle_with(|delivery| {
+            delivery.store_attempt_record(Some(&reason));
             Outcome::Retry { delay: delay.clamp(Duration::from_millis(1), Message::DELAY_MAX) }
         })
     }
 
     /// Makes the message dead now, because another attempt cannot succeed.
     pub fn reject(mut self, reason: impl fmt::Display) -> Settled {
-        self.end(|delivery| delivery.failure(None, &reason))
+        self.settle_with(|delivery| delivery.failure_outcome(None, &reason))
     }
 
     /// Gives the message back without counting an attempt, for example during a shutdown.
     pub fn release(mut self) -> Settled {
-        self.end(|_| Outcome::Release)
+        self.settle_with(|_| Outcome::Release)
     }
 
     /// Reports the failure for which [`Delivery::lost`] has resolved.
@@ -202,8 +203,9 @@ impl Delivery {
         logging::warn!(%queue, id, attempt, "an attempt has lost its lease, or was cancelled");
 
         let delay = (!self.is_last_attempt()).then_some(Duration::ZERO);
-        let failure = Failure { id: None, attempt, reason: &"the consumer lost its lease", delay };
-        self.end(|_| failure.report(None))
+        let failure =
+            FailedAttempt { id: None, attempt, reason: &"the consumer lost its lease", delay };
+        self.settle_with(|_| failure.log_and_outcome(None))
     }
 
     /// Makes a drop give the message back without counting an attempt. That suits a caller that
@@ -227,7 +229,7 @@ impl Delivery {
         }
 
         let result = Some(result);
-        self.end(|_| match failure {
+        self.settle_with(|_| match failure {
             None => Outcome::Done { result },
             Some(reason) => Outcome::Dead { reason: storable_reason(reason), result },
         })
@@ -245,7 +247,7 @@ impl Delivery {
     /// Waits for the loss of the lease, and returns how long the work may still clean up.
     pub(crate) async fn lease_lost(&self) -> Duration {
         let Some(hold) = &self.hold else { return Duration::ZERO };
-        hold.lost().await;
+        hold.wait_until_lost().await;
         hold.grace()
     }
 
@@ -258,15 +260,16 @@ impl Delivery {
     pub(crate) fn allow_cleanup(&self, cleanup: Duration) {
         if self.rules.time_limit.is_some() {
             let receipt = self.claimed.receipt;
-            self.inventory.with(|state| state.deadlines.allow_cleanup(receipt, cleanup));
+            self.inventory
+                .update_without_waking(|state| state.deadlines.allow_cleanup(receipt, cleanup));
         }
     }
 
     /// Applies the settings of a task, except those that the group's policy has.
     #[doc(hidden)]
     pub fn set_own_rules(&mut self, own: Policy) {
-        let rules = self.rules.with(self.rules.stored.or(own));
-        self.rules = Rules { time_limit: self.rules.time_limit, ..rules };
+        let rules = self.rules.with_policy(self.rules.stored.or(own));
+        self.rules = ConsumerRules { time_limit: self.rules.time_limit, ..rules };
         self.set_time_limit(rules.time_limit);
     }
 
@@ -277,12 +280,12 @@ impl Delivery {
     }
 
     /// Stores the record of this attempt with its message.
-    pub(crate) fn record(&self, error: Option<&dyn fmt::Display>) {
+    pub(crate) fn store_attempt_record(&self, error: Option<&dyn fmt::Display>) {
         if !self.inventory.reports_failures {
             return;
         }
 
-        let Labels { task, machine, detail } = &self.labels;
+        let AttemptLabels { task, machine, detail } = &self.labels;
         let machine = machine.as_deref().map_or_else(crate::machine::name, str::to_owned);
         let worker = format!("{machine}:{}", std::process::id());
         let start = std::time::SystemTime::now() - clock::since(self.received);
@@ -297,12 +300,12 @@ impl Delivery {
         self.inventory.queue_record(self.claimed.receipt, record);
     }
 
-    fn failure(&self, delay: Option<Duration>, reason: &dyn fmt::Display) -> Outcome {
-        self.record(Some(reason));
+    fn failure_outcome(&self, delay: Option<Duration>, reason: &dyn fmt::Display) -> Outcome {
+        self.store_attempt_record(Some(reason));
         let id = self.message().id.as_deref();
         let delay = delay.filter(|delay| self.can_retry_in(*delay));
         let queue = self.inventory.reports_failures.then_some(&self.inventory.name);
-        Failure { id, attempt: self.attempt(), reason, delay }.report(queue)
+        FailedAttempt { id, attempt: self.attempt(), reason, delay }.log_and_outcome(queue)
     }
 
     /// A retry after the expiry would only block the message's key, and hide why it has failed.
@@ -313,10 +316,12 @@ impl Delivery {
     /// Returns `false` if the attempt has already failed for its time limit.
     fn remove_deadline(&self) -> bool {
         self.rules.time_limit.is_none()
-            || self.inventory.with(|state| state.deadlines.remove(self.claimed.receipt))
+            || self
+                .inventory
+                .update_without_waking(|state| state.deadlines.remove(self.claimed.receipt))
     }
 
-    fn end(&mut self, outcome: impl FnOnce(&Self) -> Outcome) -> Settled {
+    fn settle_with(&mut self, outcome: impl FnOnce(&Self) -> Outcome) -> Settled {
         let hold = self.hold.take().expect("a delivery ends once");
         let (sender, receiver) = oneshot::channel();
 
@@ -347,15 +352,16 @@ impl Drop for Delivery {
     fn drop(&mut self) {
         let outcome =
             |delivery: &Self| match delivery.rules.time_limit.filter(|_| delivery.is_overdue()) {
-                Some(limit) => delivery.failure(
+                Some(limit) => delivery.failure_outcome(
                     Some(delivery.rules.delay_after(delivery.attempt())),
                     &overdue_reason(limit),
                 ),
                 None if delivery.releases_on_drop => Outcome::Release,
-                None => delivery.failure(Some(Duration::ZERO), &"the consumer dropped the message"),
+                None => delivery
+                    .failure_outcome(Some(Duration::ZERO), &"the consumer dropped the message"),
             };
         if self.hold.is_some() {
-            self.end(outcome).detach();
+            self.settle_with(outcome).detach();
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 /// A message counts as lost some time before its lease ends, as a lock does.
 #[derive(Debug)]
-pub(crate) struct Hold {
+pub(crate) struct MessageLease {
     /// `None` once the engine has reported the loss.
     term: Mutex<Option<Term>>,
     /// Whether a renewal came too late. The holder may have stopped, so the loss is final.
@@ -18,7 +18,7 @@ pub(crate) struct Hold {
     ended: Notify,
 }
 
-impl Hold {
+impl MessageLease {
     pub(super) fn new(term: Term) -> Self {
         Self { term: Mutex::new(Some(term)), has_lapsed: false.into(), ended: Notify::new() }
     }
@@ -52,7 +52,7 @@ impl Hold {
         clock::now() < self.stop_at()
     }
 
-    pub(super) async fn lost(&self) {
+    pub(super) async fn wait_until_lost(&self) {
         loop {
             let ended = self.ended.notified();
             if !self.is_valid() {
@@ -82,9 +82,9 @@ mod tests {
         // Three quarters of the lease have passed.
         let now = clock::now();
         let lease = clock::now().min(Duration::from_secs(8));
-        let hold = Hold::new(Term::new(now - lease * 3 / 4, lease));
+        let hold = MessageLease::new(Term::new(now - lease * 3 / 4, lease));
         assert!(hold.ends_at() > now && !hold.is_valid());
-        assert_eq!(hold.lost().now_or_never(), Some(()));
+        assert_eq!(hold.wait_until_lost().now_or_never(), Some(()));
         hold.renew(Some(Term::new(now, lease)));
         assert!(!hold.is_valid(), "a late renewal does not undo the loss");
     }

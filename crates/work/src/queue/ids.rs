@@ -10,7 +10,7 @@ use super::Message;
 pub(super) struct GeneratedId(u128);
 
 impl GeneratedId {
-    pub(super) fn after(previous: Option<Self>) -> Self {
+    pub(super) fn next_after(previous: Option<Self>) -> Self {
         let first = || {
             let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
             time << 64 | u128::from(rand::random::<u64>())

@@ -35,17 +35,17 @@ use super::deadlines::Deadlines;
 use super::engine::{
     AttemptRecord, Claimed, ConsumerSettings, GroupName, Outcome, QueueGuarantees, Receipt,
 };
-use super::hold::Hold;
-use super::rules::Rules;
+use super::hold::MessageLease;
+use super::rules::ConsumerRules;
 
 /// A consumer doubles its claims while it works one off within this time.
-const FAST_BATCH: Duration = Duration::from_millis(100);
+const FAST_BATCH_TIME: Duration = Duration::from_millis(100);
 /// Maximum time that a message waits in a busy consumer before it goes back to the others.
-const BUFFERED_MAX: Duration = Duration::from_secs(1);
+const BUFFER_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The settings and the state of one consumer.
 #[derive(Debug)]
-pub(super) struct Inventory {
+pub(super) struct ConsumerState {
     pub(super) name: GroupName,
     pub(super) settings: ConsumerSettings,
     /// Whether it logs and records failed attempts.
@@ -59,10 +59,10 @@ pub(super) struct Inventory {
 /// a [`Delivery`], in `outcomes`, or in the request that stores its outcome.
 #[derive(Debug, Default)]
 pub(super) struct State {
-    pub(super) rules: Rules,
-    pub(super) holds: BTreeMap<Receipt, Arc<Hold>>,
+    pub(super) rules: ConsumerRules,
+    pub(super) holds: BTreeMap<Receipt, Arc<MessageLease>>,
     pub(super) deadlines: Deadlines,
-    buffer: VecDeque<Buffered>,
+    buffer: VecDeque<BufferedMessage>,
     pub(super) outcomes: VecDeque<QueuedOutcome>,
     /// The records to store before the outcomes. Each message is in `holds`.
     pub(super) records: BTreeMap<Receipt, AttemptRecord>,
@@ -121,9 +121,9 @@ enum Isolation {
 }
 
 #[derive(Debug)]
-struct Buffered {
+struct BufferedMessage {
     claimed: Claimed,
-    hold: Arc<Hold>,
+    hold: Arc<MessageLease>,
     since: Duration,
     is_last_attempt: bool,
 }
@@ -134,15 +134,15 @@ pub(super) struct QueuedOutcome {
     pub(super) request: (Receipt, Outcome),
     /// Whether a retry costs an attempt.
     pub(super) is_counted: bool,
-    pub(super) hold: Arc<Hold>,
+    pub(super) hold: Arc<MessageLease>,
     pub(super) response: Option<oneshot::Sender<Result<(), Error>>>,
 }
 
-impl Inventory {
+impl ConsumerState {
     pub(super) fn new(
         name: GroupName,
         settings: ConsumerSettings,
-        rules: Rules,
+        rules: ConsumerRules,
         reports_failures: bool,
         guarantees: QueueGuarantees,
     ) -> Self {
@@ -175,7 +175,7 @@ impl Inventory {
         });
 
         let (taken, rules) = taken.await;
-        let Buffered { claimed, hold, .. } = taken?;
+        let BufferedMessage { claimed, hold, .. } = taken?;
         Ok(Delivery::new(self.clone(), claimed, hold, rules))
     }
 
@@ -190,7 +190,7 @@ impl Inventory {
     }
 
     /// Like [`Self::update`], for a change that nothing waits for.
-    pub(super) fn with<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    pub(super) fn update_without_waking<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         change(&mut self.state.lock())
     }
 
@@ -245,7 +245,7 @@ impl Inventory {
 
 /// Stops counting a waiting receiver that is cancelled.
 struct WaitingReceiver<'a> {
-    inventory: &'a Inventory,
+    inventory: &'a ConsumerState,
     is_counted: bool,
 }
 
@@ -258,7 +258,7 @@ impl Drop for WaitingReceiver<'_> {
 }
 
 impl State {
-    fn take_next(&mut self) -> Option<Result<Buffered, Error>> {
+    fn take_next(&mut self) -> Option<Result<BufferedMessage, Error>> {
         while self.unreleased_last_attempts.is_empty()
             && let Some(buffered) = self.buffer.pop_front()
         {
@@ -308,7 +308,9 @@ impl State {
         }
 
         match self.filled_at.take().map(clock::since) {
-            Some(time) if time < FAST_BATCH => self.ahead = (self.ahead * 2).max(1).min(limit_max),
+            Some(time) if time < FAST_BATCH_TIME => {
+                self.ahead = (self.ahead * 2).max(1).min(limit_max)
+            }
             Some(_) => self.ahead /= 2,
             None => {}
         }
@@ -345,10 +347,10 @@ impl State {
         }
 
         for claimed in messages {
-            let hold = Arc::new(Hold::new(term));
+            let hold = Arc::new(MessageLease::new(term));
             self.holds.insert(claimed.receipt, hold.clone());
             let is_last_attempt = claimed.attempt >= attempts_max;
-            let buffered = Buffered { claimed, hold, since, is_last_attempt };
+            let buffered = BufferedMessage { claimed, hold, since, is_last_attempt };
             if is_last_attempt {
                 (self.ahead, self.filled_at) = (0, None);
             }
@@ -381,7 +383,7 @@ impl State {
 
     /// Gives back the messages that have waited too long for a receiver.
     pub(super) fn release_stale(&mut self) {
-        self.release_buffered(|buffered| clock::since(buffered.since) > BUFFERED_MAX);
+        self.release_buffered(|buffered| clock::since(buffered.since) > BUFFER_TIME_MAX);
     }
 
     /// Gives back the buffered messages, and claims no more ahead until a receiver comes.
@@ -392,7 +394,7 @@ impl State {
 
     /// Ends the claim of a message that must not start.
     pub(super) fn settle_unstarted(&mut self, receipt: Receipt, term: Term, outcome: Outcome) {
-        self.holds.insert(receipt, Arc::new(Hold::new(term)));
+        self.holds.insert(receipt, Arc::new(MessageLease::new(term)));
         self.force_settle(receipt, outcome);
     }
 
@@ -407,7 +409,7 @@ impl State {
         });
     }
 
-    fn release_buffered(&mut self, is_due: impl Fn(&Buffered) -> bool) {
+    fn release_buffered(&mut self, is_due: impl Fn(&BufferedMessage) -> bool) {
         let (due, kept): (VecDeque<_>, _) = self.buffer.drain(..).partition(is_due);
         self.buffer = kept;
         for buffered in due {
@@ -422,7 +424,7 @@ impl State {
         self.unreleased_last_attempts.remove(receipt);
     }
 
-    fn release(&mut self, Buffered { claimed, hold, is_last_attempt, .. }: Buffered) {
+    fn release(&mut self, BufferedMessage { claimed, hold, is_last_attempt, .. }: BufferedMessage) {
         self.unreleased_last_attempts.extend(is_last_attempt.then_some(claimed.receipt));
         let request = (claimed.receipt, Outcome::Release);
         self.outcomes.push_back(QueuedOutcome { request, is_counted: true, hold, response: None });
@@ -435,7 +437,7 @@ impl State {
     }
 
     /// Returns whether the consumer is closed and holds nothing.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_closed_and_empty(&self) -> bool {
         self.is_closed && !self.is_claiming && self.holds.is_empty()
     }
 }

@@ -132,7 +132,8 @@ impl Queue {
             check_message(queues.guarantees(), &message)
                 .map_err(|error| after_batches(error, &sent))?;
             if message.id.is_none() {
-                message.id = Some(sent.generated.insert(GeneratedId::after(sent.generated)).text());
+                message.id =
+                    Some(sent.generated.insert(GeneratedId::next_after(sent.generated)).text());
             }
 
             if batch.len() == BATCH_MESSAGES_MAX || bytes + message.size() > bytes_max {
@@ -275,7 +276,7 @@ impl Queue {
         Ok((self.client.queues().await?, name))
     }
 
-    async fn open_for(
+    async fn open_requiring(
         &self,
         feature: Feature,
     ) -> Result<(&Arc<dyn MessageQueues>, &GroupName), Error> {

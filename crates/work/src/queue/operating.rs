@@ -7,7 +7,7 @@ use althing_macros::compile_once;
 use futures_util::{Stream, TryStreamExt as _, stream};
 
 use super::engine::BATCH_MESSAGES_MAX;
-use super::rules::Rules;
+use super::rules::ConsumerRules;
 use super::{Control, Feature, Found, GroupName, Message, Peeked, Policy, Queue, Stage};
 
 impl Queue {
@@ -74,7 +74,7 @@ impl Queue {
         Message::validate_id(id)?;
         let (queues, name) = self.open().await?;
         match queues.find(name, id).await {
-            Err(error) if error.kind() == ErrorKind::Unsupported => self.scan_for(id).await,
+            Err(error) if error.kind() == ErrorKind::Unsupported => self.scan_for_id(id).await,
             found => found,
         }
     }
@@ -86,7 +86,7 @@ impl Queue {
     /// See [`Queue::find`].
     #[compile_once]
     pub async fn hasten(&self, id: &str) -> Result<bool, Error> {
-        let (queues, name) = self.open_for(Feature::Peek).await?;
+        let (queues, name) = self.open_requiring(Feature::Peek).await?;
         let Some(Found::Stored(Stage::Delayed, peeked)) = self.find(id).await? else {
             return Ok(false);
         };
@@ -100,7 +100,7 @@ impl Queue {
     /// The engine is a broker. See also [`Queue::check_exists`].
     #[compile_once]
     pub async fn hasten_retries(&self) -> Result<u64, Error> {
-        let (queues, name) = self.open_for(Feature::Peek).await?;
+        let (queues, name) = self.open_requiring(Feature::Peek).await?;
 
         // A message that fails again comes a second time in the listing, and must not be hastened
         // twice.
@@ -133,7 +133,7 @@ impl Queue {
     #[compile_once]
     pub async fn cancel(&self, id: &str) -> Result<bool, Error> {
         Message::validate_id(id)?;
-        let (queues, name) = self.open_for(Feature::Cancel).await?;
+        let (queues, name) = self.open_requiring(Feature::Cancel).await?;
         if queues.cancel(name, id).await? {
             Ok(true)
         } else {
@@ -167,8 +167,8 @@ impl Queue {
     /// A setting is zero. See also [`Queue::pause`].
     #[compile_once]
     pub async fn set_policy(&self, policy: Policy) -> Result<(), Error> {
-        Rules::default().with(policy).validate()?;
-        let (queues, name) = self.open_for(Feature::Control).await?;
+        ConsumerRules::default().with_policy(policy).validate()?;
+        let (queues, name) = self.open_requiring(Feature::Control).await?;
         if queues.set_policy(name, &policy).await? {
             Ok(())
         } else {
@@ -199,7 +199,7 @@ impl Queue {
         if self.exists().await? { Ok(()) } else { Err(self.not_found(name).await) }
     }
 
-    async fn scan_for(&self, id: &str) -> Result<Option<Found>, Error> {
+    async fn scan_for_id(&self, id: &str) -> Result<Option<Found>, Error> {
         if !self.exists().await? {
             return Ok(None);
         }
@@ -216,7 +216,7 @@ impl Queue {
     }
 
     async fn set_paused(&self, is_paused: bool) -> Result<(), Error> {
-        let (queues, name) = self.open_for(Feature::Control).await?;
+        let (queues, name) = self.open_requiring(Feature::Control).await?;
         if queues.set_paused(name, is_paused).await? {
             Ok(())
         } else {
@@ -225,7 +225,7 @@ impl Queue {
     }
 
     async fn not_found(&self, name: &GroupName) -> Error {
-        let names = async { self.open_for(Feature::ListGroups).await?.0.groups().await };
+        let names = async { self.open_requiring(Feature::ListGroups).await?.0.groups().await };
         not_found(name, &names.await.unwrap_or_default())
     }
 }

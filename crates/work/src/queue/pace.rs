@@ -17,19 +17,19 @@ use super::GroupName;
 /// The attempts of this time share a turn, and start together.
 const TURN_LENGTH: Duration = Duration::from_millis(50);
 /// How long before its start a turn can be taken. That hides the time of the requests.
-const LEAD_MAX: Duration = Duration::from_millis(250);
+const BOOK_AHEAD_MAX: Duration = Duration::from_millis(250);
 const CONFLICTS_MAX: usize = 16;
 
 /// One consumer's view of the shared rate limit.
-pub(super) struct Pace {
+pub(super) struct RateLimiter {
     kv: Kv,
     key: String,
     lead: Duration,
-    last: Mutex<Option<Turn>>,
+    last: Mutex<Option<RateTurn>>,
 }
 
 #[derive(Clone, Copy)]
-struct Turn {
+struct RateTurn {
     /// Since the Unix epoch.
     start: Duration,
     count: u32,
@@ -38,11 +38,11 @@ struct Turn {
     seen: Duration,
 }
 
-impl Pace {
+impl RateLimiter {
     pub(super) fn new(kv: Kv, name: &GroupName, lease: Duration) -> Self {
         let key = key_of(name);
         // Nothing renews the messages that wait for their turn.
-        Self { kv, key, lead: LEAD_MAX.min(lease / 4), last: Mutex::default() }
+        Self { kv, key, lead: BOOK_AHEAD_MAX.min(lease / 4), last: Mutex::default() }
     }
 
     /// Returns the most attempts that one turn may have.
@@ -51,13 +51,17 @@ impl Pace {
     }
 
     /// Returns for how long a claim is known to be too early.
-    pub(super) fn pause(&self, interval: Duration) -> Option<Duration> {
+    pub(super) fn time_until_next_turn(&self, interval: Duration) -> Option<Duration> {
         let remaining = self.last.lock().as_ref()?.remaining(interval);
         remaining.checked_sub(self.lead).filter(|pause| !pause.is_zero())
     }
 
     /// Takes the next turn, and waits for its start. Returns `false` if it is too far away.
-    pub(super) async fn take(&self, count: u32, interval: Duration) -> Result<bool, Error> {
+    pub(super) async fn wait_for_turn(
+        &self,
+        count: u32,
+        interval: Duration,
+    ) -> Result<bool, Error> {
         for _ in 0..CONFLICTS_MAX {
             let last = self.read().await?;
             let remaining = last.map(|turn| turn.remaining(interval)).unwrap_or_default();
@@ -74,7 +78,7 @@ impl Pace {
             };
 
             if let Some(revision) = self.kv.write(write).await? {
-                *self.last.lock() = Some(Turn { start, count, revision, seen });
+                *self.last.lock() = Some(RateTurn { start, count, revision, seen });
                 sleep(remaining.saturating_sub(clock::since(seen))).await;
                 return Ok(true);
             }
@@ -82,17 +86,17 @@ impl Pace {
         Ok(false)
     }
 
-    async fn read(&self) -> Result<Option<Turn>, Error> {
+    async fn read(&self) -> Result<Option<RateTurn>, Error> {
         let entry = self.kv.get(&self.key).await?;
         let mut last = self.last.lock();
         if last.map(|turn| turn.revision) != entry.as_ref().map(|entry| entry.revision) {
-            *last = entry.as_ref().map(Turn::decode);
+            *last = entry.as_ref().map(RateTurn::decode);
         }
         Ok(*last)
     }
 }
 
-impl Turn {
+impl RateTurn {
     fn decode(entry: &Entry) -> Self {
         let text = String::from_utf8_lossy(&entry.value);
         let (start, count) = text.split_once(' ').unwrap_or_default();
@@ -116,7 +120,8 @@ impl Turn {
     /// Returns the time until this turn ends. The monotonic clock bounds that, so a writer whose
     /// clock is ahead stops nobody.
     fn remaining(self, interval: Duration) -> Duration {
-        let longest = (LEAD_MAX + self.length(interval)).saturating_sub(clock::since(self.seen));
+        let longest =
+            (BOOK_AHEAD_MAX + self.length(interval)).saturating_sub(clock::since(self.seen));
         self.end(interval).saturating_sub(unix_time()).min(longest)
     }
 }

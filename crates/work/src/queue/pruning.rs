@@ -10,12 +10,12 @@ use althing_client::logging;
 use althing_engine_api::{Error, clock};
 use tokio::time::{sleep, timeout};
 
-use super::inventory::Inventory;
+use super::inventory::ConsumerState;
 use super::rules::EXPIRED_REASON;
 use super::{Peeked, Queue, Stage};
 
 /// The least time between two passes.
-const PAUSE: Duration = Duration::from_secs(5);
+const PASS_PAUSE_MIN: Duration = Duration::from_secs(5);
 /// The longest time between two passes. A consumer is not told of the deaths that others cause.
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// The time that a consumer spends on its last pass.
@@ -29,36 +29,41 @@ pub(super) struct DeadLimits {
 }
 
 /// Makes a pass when the limits change, after a death, and when an age is reached.
-pub(super) async fn run(queue: &Queue, inventory: &Inventory) {
+pub(super) async fn run(queue: &Queue, inventory: &ConsumerState) {
     let mut applied = DeadLimits::default();
     let mut due = Duration::ZERO;
 
     loop {
-        let limits = inventory.with(|state| state.rules.dead);
-        let may_exceed =
-            inventory.with(|state| take(&mut state.has_new_dead)) && limits.count.is_some();
+        let limits = inventory.update_without_waking(|state| state.rules.dead);
+        let may_exceed = inventory.update_without_waking(|state| take(&mut state.has_new_dead))
+            && limits.count.is_some();
         if limits.are_set() && (limits != applied || may_exceed || clock::now() >= due) {
-            due = clock::now() + limits.apply(queue).await.unwrap_or_else(warn).min(INTERVAL_MAX);
+            due = clock::now()
+                + limits
+                    .prune_once(queue)
+                    .await
+                    .unwrap_or_else(warn_of_failed_pass)
+                    .min(INTERVAL_MAX);
         }
         applied = limits;
-        sleep(PAUSE).await;
+        sleep(PASS_PAUSE_MIN).await;
     }
 }
 
 /// Makes a last pass, because a consumer can end before its first.
-pub(super) async fn finish(queue: &Queue, inventory: &Inventory) {
-    let limits = inventory.with(|state| state.rules.dead);
+pub(super) async fn run_last_pass(queue: &Queue, inventory: &ConsumerState) {
+    let limits = inventory.update_without_waking(|state| state.rules.dead);
     if limits.are_set()
-        && let Ok(Err(error)) = timeout(FINISH_TIMEOUT, limits.apply(queue)).await
+        && let Ok(Err(error)) = timeout(FINISH_TIMEOUT, limits.prune_once(queue)).await
     {
-        warn(error);
+        warn_of_failed_pass(error);
     }
 }
 
 /// Logs the failure of a pass, and returns the time until the next one.
-fn warn(error: Error) -> Duration {
+fn warn_of_failed_pass(error: Error) -> Duration {
     logging::warn!(%error, "cannot delete the dead messages beyond their limits");
-    if error.is_transient() { PAUSE } else { INTERVAL_MAX }
+    if error.is_transient() { PASS_PAUSE_MIN } else { INTERVAL_MAX }
 }
 
 impl DeadLimits {
@@ -67,10 +72,10 @@ impl DeadLimits {
     }
 
     /// Makes one pass, and returns the time until the next message reaches its age.
-    async fn apply(self, queue: &Queue) -> Result<Duration, Error> {
+    async fn prune_once(self, queue: &Queue) -> Result<Duration, Error> {
         let (queues, name) = queue.open().await?;
         let mut due_in = self.age.unwrap_or(Duration::MAX);
-        let mut excess = self.excess(queue).await?;
+        let mut excess = self.count_above_limit(queue).await?;
         let mut after = None;
 
         while excess > 0 || self.age.is_some() {
@@ -81,7 +86,7 @@ impl DeadLimits {
 
             if excess > 0 {
                 // Another consumer may have deleted the excess before this one read its page.
-                excess = excess.min(self.excess(queue).await?);
+                excess = excess.min(self.count_above_limit(queue).await?);
             }
 
             // Expired messages go first, and then the oldest, because operators need the recent
@@ -113,7 +118,7 @@ impl DeadLimits {
         Ok(due_in)
     }
 
-    async fn excess(self, queue: &Queue) -> Result<u64, Error> {
+    async fn count_above_limit(self, queue: &Queue) -> Result<u64, Error> {
         let Some(limit) = self.count else { return Ok(0) };
         Ok(queue.counts().await?.dead.saturating_sub(limit.into()))
     }

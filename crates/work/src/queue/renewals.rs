@@ -9,17 +9,17 @@ use althing_engine_api::clock;
 use tokio::sync::Mutex;
 
 use super::engine::{BATCH_MESSAGES_MAX, Claimed, Subscription};
-use super::inventory::Inventory;
+use super::inventory::ConsumerState;
 
 /// Makes the renewals of one subscription, which allows one at a time.
 pub(super) struct Renewer {
-    inventory: Arc<Inventory>,
+    inventory: Arc<ConsumerState>,
     engine: Mutex<Arc<dyn Subscription>>,
     slowness_warning: Once,
 }
 
 impl Renewer {
-    pub(super) fn new(inventory: Arc<Inventory>, engine: Arc<dyn Subscription>) -> Self {
+    pub(super) fn new(inventory: Arc<ConsumerState>, engine: Arc<dyn Subscription>) -> Self {
         Self { inventory, engine: Mutex::new(engine), slowness_warning: Once::new() }
     }
 
@@ -52,7 +52,7 @@ impl Renewer {
         let lease = self.inventory.settings.lease;
         let now = clock::now();
 
-        let mut due: Vec<_> = self.inventory.with(|state| {
+        let mut due: Vec<_> = self.inventory.update_without_waking(|state| {
             let due = state.holds.iter().filter(|(_, hold)| hold.needs_renewal(now));
             due.map(|(receipt, hold)| (*receipt, Some(hold.clone()))).collect()
         });
@@ -89,7 +89,7 @@ mod tests {
 
     use super::*;
     use crate::queue::engine::{ConsumerSettings, Outcome};
-    use crate::queue::rules::Rules;
+    use crate::queue::rules::ConsumerRules;
 
     #[tokio::test]
     async fn only_a_slow_claim_that_is_still_held_gets_a_new_term() -> Result<(), Error> {
@@ -102,7 +102,8 @@ mod tests {
             ConsumerSettings { lease, attempts_max: 1, prefetch_max: 2, retention: lease };
         let engine = queues.subscribe(name, &settings).await?;
         let guarantees = queues.guarantees().clone();
-        let inventory = Inventory::new(name.clone(), settings, Rules::default(), false, guarantees);
+        let inventory =
+            ConsumerState::new(name.clone(), settings, ConsumerRules::default(), false, guarantees);
         let renewer = Renewer::new(Arc::new(inventory), engine.clone());
 
         let fresh = Term::new(clock::now(), lease);

@@ -10,7 +10,7 @@ use althing_macros::compile_once;
 use futures_util::future::BoxFuture;
 
 /// The first and the longest pause after a failed request.
-const PAUSE: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+const RETRY_PAUSE: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// The pause after a denial, and after the error of a full store.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 /// The least time between two warnings about one request.
@@ -23,7 +23,7 @@ pub async fn persist<T, F>(mut request: impl FnMut() -> F + Send) -> Result<T, E
 where
     F: Future<Output = Result<T, Error>> + Send,
 {
-    repeat(&mut || Box::pin(request())).await
+    retry_boxed(&mut || Box::pin(request())).await
 }
 
 /// Like [`persist`], and also waits for room in a full store. That suits a service, but no command.
@@ -40,10 +40,10 @@ where
 }
 
 /// With `dyn`, this loop is compiled once for each type of result, and not for each caller.
-async fn repeat<'f, T>(
+async fn retry_boxed<'f, T>(
     request: &mut (dyn FnMut() -> BoxFuture<'f, Result<T, Error>> + Send),
 ) -> Result<T, Error> {
-    let mut failures = Failures::default();
+    let mut failures = ConsecutiveFailures::default();
     loop {
         match request().await {
             Err(error) if failures.may_retry(&error) => {
@@ -56,7 +56,7 @@ async fn repeat<'f, T>(
 
 /// The consecutive failures of one request.
 #[derive(Default)]
-pub(super) struct Failures {
+pub(super) struct ConsecutiveFailures {
     /// `None` before the first failure.
     backoff: Option<Backoff>,
     /// The latest warning, and its time.
@@ -66,7 +66,7 @@ pub(super) struct Failures {
     failing: Option<Failing>,
 }
 
-impl Failures {
+impl ConsecutiveFailures {
     pub(super) fn may_retry(&mut self, error: &Error) -> bool {
         record_if_full(error);
         if error.kind() != ErrorKind::Server {
@@ -89,7 +89,7 @@ impl Failures {
             self.logged = Some((error.message().to_owned(), clock::now()));
         }
 
-        self.backoff.get_or_insert(PAUSE).pause().await;
+        self.backoff.get_or_insert(RETRY_PAUSE).pause().await;
     }
 }
 
@@ -97,12 +97,12 @@ impl Failures {
 /// refuse a login for a moment, as during a change of passwords. A full store ends no worker
 /// either, because workers empty it.
 #[derive(Default)]
-pub(crate) struct Denials {
+pub(crate) struct RecentDenials {
     /// The times of the first and the latest.
     series: Option<(Duration, Duration)>,
 }
 
-impl Denials {
+impl RecentDenials {
     /// Returns `None` after a pause if the caller should try again.
     pub(crate) async fn tolerate<T>(
         &mut self,
@@ -151,7 +151,7 @@ mod tests {
         for (error, seconds, ends) in
             [(&full, 600, false), (&denied, 20, false), (&denied, 40, true), (&other, 40, true)]
         {
-            let mut denials = Denials::default();
+            let mut denials = RecentDenials::default();
             let worker =
                 async { while denials.tolerate::<()>(Err(error.clone())).await.is_ok() {} };
             assert_eq!(

@@ -11,11 +11,11 @@ use super::engine::{GroupName, Message, Outcome, Policy};
 use super::pruning::DeadLimits;
 
 pub(super) const EXPIRED_REASON: &str = "the message has expired";
-const PERIODS: RangeInclusive<Duration> = Duration::from_millis(1)..=Message::DELAY_MAX;
+const VALID_RATE_PERIODS: RangeInclusive<Duration> = Duration::from_millis(1)..=Message::DELAY_MAX;
 
 /// A consumer's own settings, or those that result with its group's policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Rules {
+pub(super) struct ConsumerRules {
     pub(super) attempts_max: u32,
     /// The first and the longest delay of a retry.
     pub(super) backoff: (Duration, Duration),
@@ -27,7 +27,7 @@ pub(super) struct Rules {
     pub(super) stored: Policy,
 }
 
-impl Default for Rules {
+impl Default for ConsumerRules {
     fn default() -> Self {
         let backoff = (Duration::from_secs(1), Duration::from_secs(300));
         Self {
@@ -42,8 +42,8 @@ impl Default for Rules {
     }
 }
 
-impl Rules {
-    pub(super) fn with(self, stored: Policy) -> Self {
+impl ConsumerRules {
+    pub(super) fn with_policy(self, stored: Policy) -> Self {
         Self {
             attempts_max: stored.attempts.unwrap_or(self.attempts_max),
             backoff: stored.backoff.unwrap_or(self.backoff),
@@ -65,7 +65,7 @@ impl Rules {
             Self { running_max: Some(0), .. } => "at least one message must be allowed to run",
             Self { time_limit: Some(Duration::ZERO), .. } => "the time limit must not be zero",
             Self { rate: Some((0, _)), .. } => "a rate needs at least one attempt",
-            Self { rate: Some((_, period)), .. } if !PERIODS.contains(&period) => {
+            Self { rate: Some((_, period)), .. } if !VALID_RATE_PERIODS.contains(&period) => {
                 "the time of a rate must be from 1 ms to 366 days"
             }
             Self { dead, .. } if dead.count == Some(0) || dead.age == Some(Duration::ZERO) => {
@@ -77,7 +77,7 @@ impl Rules {
     }
 
     /// Returns the time from one start to the next, if there is a rate.
-    pub(super) fn interval(self) -> Option<Duration> {
+    pub(super) fn start_interval(self) -> Option<Duration> {
         self.rate.map(|(count, period)| (period / count).max(Duration::from_nanos(1)))
     }
 
@@ -99,7 +99,7 @@ pub fn delay_after((first, longest): (Duration, Duration), attempt: u32) -> Dura
 }
 
 /// An attempt that has failed.
-pub(super) struct Failure<'a> {
+pub(super) struct FailedAttempt<'a> {
     pub(super) id: Option<&'a str>,
     pub(super) attempt: u32,
     pub(super) reason: &'a dyn fmt::Display,
@@ -107,9 +107,9 @@ pub(super) struct Failure<'a> {
     pub(super) delay: Option<Duration>,
 }
 
-impl Failure<'_> {
+impl FailedAttempt<'_> {
     /// Logs the failure if there is a `queue` to name, and returns its outcome.
-    pub(super) fn report(self, queue: Option<&GroupName>) -> Outcome {
+    pub(super) fn log_and_outcome(self, queue: Option<&GroupName>) -> Outcome {
         let Self { id, attempt, delay, .. } = &self;
         let reason = storable_reason(self.reason);
         let delay = delay.map(|delay| delay.min(Message::DELAY_MAX));

@@ -10,17 +10,17 @@ use super::claims::{ActiveSubscription, Claimer};
 use super::engine::{
     AttemptRecord, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Outcome, Receipt, Subscription,
 };
-use super::inventory::{Inventory, QueuedOutcome, State};
+use super::inventory::{ConsumerState, QueuedOutcome, State};
 use super::renewals::Renewer;
-use super::retry::Failures;
+use super::retry::ConsecutiveFailures;
 use super::{Queue, pruning, telemetry};
 
 /// The longest wait within one claim, and the longest interval between two checks of the leases.
-const TICK_MAX: Duration = Duration::from_millis(250);
+const LOOP_WAIT_MAX: Duration = Duration::from_millis(250);
 /// With this many outcomes in a request, the next request follows without a pause.
 const FULL_BATCH_OUTCOMES: usize = 100;
 /// Maximum number of records in one request.
-const RECORDS_MAX: usize = 100;
+const RECORDS_PER_REQUEST_MAX: usize = 100;
 
 type Records = Vec<(Receipt, AttemptRecord)>;
 
@@ -32,8 +32,8 @@ pub(super) async fn run(
     linger: Duration,
 ) {
     let inventory = &*source.inventory;
-    let tick = (inventory.settings.lease / 8).clamp(Duration::from_millis(1), TICK_MAX);
-    let over = || inventory.wait_until(|state| state.is_over().then_some(()));
+    let tick = (inventory.settings.lease / 8).clamp(Duration::from_millis(1), LOOP_WAIT_MAX);
+    let over = || inventory.wait_until(|state| state.is_closed_and_empty().then_some(()));
 
     loop {
         let engine = &*subscribed.engine;
@@ -41,7 +41,7 @@ pub(super) async fn run(
             () = over() => {}
             () = source.claim(&subscribed, tick) => {}
             () = renew(inventory, &subscribed.renewer, tick) => {}
-            () = settle(inventory, engine, linger) => {}
+            () = store_outcomes(inventory, engine, linger) => {}
             () = pruning::run(&queue, inventory) => {}
             () = telemetry::sample_counts(&queue, &inventory.name) => {}
         }
@@ -54,24 +54,26 @@ pub(super) async fn run(
         };
     }
 
-    pruning::finish(&queue, inventory).await;
+    pruning::run_last_pass(&queue, inventory).await;
     inventory.update(|state| state.is_finished = true);
 }
 
 /// Takes back the messages that are overdue or stale, and renews the leases.
-async fn renew(inventory: &Inventory, renewer: &Renewer, tick: Duration) {
+async fn renew(inventory: &ConsumerState, renewer: &Renewer, tick: Duration) {
     // The time that a slow renewal takes counts as the pause before the next.
     let mut ticks = interval(tick);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
 
-        for (receipt, deadline) in inventory.with(|state| state.deadlines.take_overdue()) {
-            let outcome = deadline.report(&inventory.name);
+        for (receipt, deadline) in
+            inventory.update_without_waking(|state| state.deadlines.take_overdue())
+        {
+            let outcome = deadline.log_and_fail(&inventory.name);
             inventory.update(|state| state.force_settle(receipt, outcome));
         }
 
-        if inventory.with(|state| !state.holds.is_empty()) {
+        if inventory.update_without_waking(|state| !state.holds.is_empty()) {
             inventory.update(State::release_stale);
             renewer.renew_due().await;
         }
@@ -79,7 +81,7 @@ async fn renew(inventory: &Inventory, renewer: &Renewer, tick: Duration) {
 }
 
 /// Stores all waiting outcomes in one request at a time.
-async fn settle(inventory: &Inventory, engine: &dyn Subscription, linger: Duration) {
+async fn store_outcomes(inventory: &ConsumerState, engine: &dyn Subscription, linger: Duration) {
     loop {
         let (records, batch) = inventory.wait_until(next_batch).await;
         store_records(engine, &records).await;
@@ -92,7 +94,7 @@ async fn settle(inventory: &Inventory, engine: &dyn Subscription, linger: Durati
             .unzip();
 
         let start = clock::now();
-        let mut failures = Failures::default();
+        let mut failures = ConsecutiveFailures::default();
         let mut unknown = None;
         let result = loop {
             match engine.settle_with(&requests, is_counted).await {
@@ -133,7 +135,7 @@ async fn settle(inventory: &Inventory, engine: &dyn Subscription, linger: Durati
 
 /// Stores the records of attempts. It tries only once, because the outcomes wait behind it.
 async fn store_records(engine: &dyn Subscription, records: &Records) {
-    for batch in records.chunks(RECORDS_MAX) {
+    for batch in records.chunks(RECORDS_PER_REQUEST_MAX) {
         if let Err(error) = engine.record_attempts(batch).await {
             return logging::debug!(%error, "cannot store the records of attempts");
         }

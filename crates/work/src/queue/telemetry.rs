@@ -29,7 +29,7 @@ pub fn send_span(name: &GroupName, batch: &mut [Message]) -> Span {
         messaging.batch.message_count = batch.len(),
     );
     #[cfg(feature = "opentelemetry")]
-    trace_context::inject(&span, batch);
+    trace_context::inject_trace_context(&span, batch);
     span
 }
 
@@ -48,7 +48,7 @@ pub(super) fn process_span(name: &GroupName, message: &Message) -> Span {
         messaging.message.body.size = message.body.len(),
     );
     #[cfg(feature = "opentelemetry")]
-    trace_context::extract(&span, message);
+    trace_context::extract_trace_context(&span, message);
     span
 }
 
@@ -62,7 +62,7 @@ mod trace_context {
 
     use super::Message;
 
-    pub(super) fn inject(span: &Span, batch: &mut [Message]) {
+    pub(super) fn inject_trace_context(span: &Span, batch: &mut [Message]) {
         let mut headers = HashMap::new();
         get_text_map_propagator(|propagator| {
             propagator.inject_context(&span.context(), &mut headers)
@@ -75,7 +75,7 @@ mod trace_context {
         }
     }
 
-    pub(super) fn extract(span: &Span, message: &Message) {
+    pub(super) fn extract_trace_context(span: &Span, message: &Message) {
         if !span.is_disabled() && !message.headers.is_empty() {
             let headers: HashMap<_, _> = message.headers.clone().into_iter().collect();
             // This fails only if the program exports no traces.
@@ -94,7 +94,7 @@ pub(super) fn record_send(
     let error = sent.as_ref().err().map(error_type);
     let series = Series { queue: name.queue(), group: None, operation: Some("send"), error };
     series.count("messaging.client.sent.messages", count as u64);
-    series.time("messaging.client.operation.duration", start);
+    series.record_time_since("messaging.client.operation.duration", start);
     if let Ok(duplicates @ 1..) = sent {
         series.count("messaging.althing.duplicates", *duplicates);
     }
@@ -106,7 +106,7 @@ pub(super) fn record_receive(
     claimed: &Result<Vec<Claimed>, Error>,
 ) {
     let series = Series::of(name, Some("receive"), claimed.as_ref().err().map(error_type));
-    series.time("messaging.client.operation.duration", start);
+    series.record_time_since("messaging.client.operation.duration", start);
     if let Ok(claimed) = claimed {
         series.count("messaging.client.consumed.messages", claimed.len() as u64);
     }
@@ -114,7 +114,7 @@ pub(super) fn record_receive(
 
 pub(super) fn record_settle(name: &GroupName, start: Duration, error: Option<&Error>) {
     let series = Series::of(name, Some("settle"), error.map(error_type));
-    series.time("messaging.client.operation.duration", start);
+    series.record_time_since("messaging.client.operation.duration", start);
 }
 
 pub(super) fn record_process(name: &GroupName, start: Duration, outcome: &Outcome) {
@@ -124,7 +124,7 @@ pub(super) fn record_process(name: &GroupName, start: Duration, outcome: &Outcom
         Outcome::Retry { .. } => Some("retry".to_owned()),
         Outcome::Dead { .. } => Some("dead".to_owned()),
     };
-    Series::of(name, Some("process"), error).time("messaging.process.duration", start);
+    Series::of(name, Some("process"), error).record_time_since("messaging.process.duration", start);
 }
 
 pub(super) fn record_counts(name: &GroupName, counts: &Counts) {
@@ -196,7 +196,7 @@ impl<'a> Series<'a> {
     }
 
     /// Adds the seconds since `start` to a histogram.
-    fn time(&self, name: &'static str, start: Duration) {
+    fn record_time_since(&self, name: &'static str, start: Duration) {
         let time = clock::since(start);
         #[cfg(feature = "metrics")]
         metrics::histogram!(name, self.labels()).record(time);

@@ -90,7 +90,7 @@ impl Cron {
 
     /// Returns the first tick after `time`.
     pub fn next_after(&self, time: SystemTime) -> Option<SystemTime> {
-        let next = self.pattern.find_next_occurrence(&self.zoned(time)?, false).ok()?;
+        let next = self.pattern.find_next_occurrence(&self.in_zone(time)?, false).ok()?;
         next.timestamp().try_into().ok()
     }
 
@@ -121,13 +121,13 @@ impl Cron {
 
     /// Formats a time in RFC 3339, with the offset that the zone has then.
     pub fn format(&self, time: SystemTime) -> String {
-        self.zoned(time)
+        self.in_zone(time)
             .map(|zoned| zoned.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string())
             .unwrap_or_default()
     }
 
     /// Returns the time in the zone, without its fraction of a second.
-    fn zoned(&self, time: SystemTime) -> Option<ZonedDateTime> {
+    fn in_zone(&self, time: SystemTime) -> Option<ZonedDateTime> {
         let second = Timestamp::try_from(time).ok()?.as_second();
         Some(Timestamp::from_second(second).ok()?.to_zoned_datetime(self.zone.clone()))
     }

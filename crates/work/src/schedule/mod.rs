@@ -23,11 +23,11 @@ use althing_engine_api::{Error, ErrorKind};
 
 pub use self::cron::Cron;
 pub use self::pause::{pause, resume};
-use self::record::PREFIX;
+use self::record::KEY_PREFIX;
 pub use self::record::delete;
 pub use self::status::{Status, list, list_page};
 pub use self::trigger::{Triggers, trigger};
-use self::turns::Turn;
+use self::turns::DueTick;
 use crate::queue::{GroupName, Message, Queue};
 use crate::work::{Failure, Interrupt, Run, Worker, drained_error, spawn_aborting_on_drop};
 
@@ -118,7 +118,7 @@ impl Schedule {
     {
         let handler = Arc::new(handler);
 
-        let act = |run, turn: Turn| {
+        let act = |run, turn: DueTick| {
             let schedule = self.clone();
             let handler = handler.clone();
             spawn_aborting_on_drop(async move {
@@ -191,7 +191,7 @@ impl Schedule {
     ) -> Result<(), Error> {
         queue.guarantees().await?;
 
-        let act = |_, turn: Turn| {
+        let act = |_, turn: DueTick| {
             let message = message(turn.tick);
             let sending = self.send_tick(turn, &queue, message);
             async {
@@ -208,7 +208,7 @@ impl Schedule {
     async fn run_borrowed<E: fmt::Display>(
         &self,
         run: Arc<Run>,
-        turn: Turn,
+        turn: DueTick,
         handler: &impl AsyncFn(Tick) -> Result<(), E>,
     ) -> Result<(), Error> {
         let tick = turn.tick;
@@ -224,6 +224,6 @@ impl Schedule {
     }
 
     fn key(&self) -> String {
-        format!("{PREFIX}{}", self.name)
+        format!("{KEY_PREFIX}{}", self.name)
     }
 }

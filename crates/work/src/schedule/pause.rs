@@ -6,7 +6,7 @@ use althing_client::Client;
 use althing_engine_api::{Error, clock};
 
 use super::peers::count_controllable;
-use super::record::{check_exists, time, unix};
+use super::record::{check_exists, from_unix_seconds, to_unix_seconds};
 
 /// The key holds the word `paused`, or the Unix time at which the last pause has ended.
 pub(super) fn key(name: &str) -> String {
@@ -24,7 +24,7 @@ impl Pause {
     pub(super) async fn read(client: &Client, name: &str) -> Result<Self, Error> {
         let Some(entry) = client.kv().get(&key(name)).await? else { return Ok(Self::Never) };
         let end = String::from_utf8_lossy(&entry.value).parse();
-        Ok(end.map(time).map_or(Self::Lasting, Self::Ended))
+        Ok(end.map(from_unix_seconds).map_or(Self::Lasting, Self::Ended))
     }
 
     /// Returns the time up to which ticks are skipped.
@@ -48,7 +48,7 @@ pub async fn pause(client: &Client, name: &str) -> Result<(), Error> {
 pub async fn resume(client: &Client, name: &str) -> Result<(), Error> {
     check_exists(client, name).await?;
     if Pause::read(client, name).await? == Pause::Lasting {
-        client.kv().put(&key(name), unix(clock::system_time()).to_string()).await?;
+        client.kv().put(&key(name), to_unix_seconds(clock::system_time()).to_string()).await?;
     }
     Ok(())
 }

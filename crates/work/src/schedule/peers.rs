@@ -8,12 +8,12 @@ use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
 
 use super::Cron;
-use super::record::PREFIX;
-use crate::queue::retry::{Denials, persist_while_full};
+use super::record::KEY_PREFIX;
+use crate::queue::retry::{RecentDenials, persist_while_full};
 
 /// The mark after the start time in the payload of a process that obeys pauses and triggers. Older
 /// releases do not.
-const CONTROLLABLE: char = '+';
+const OBEYS_PAUSES_MARK: char = '+';
 
 /// This process's membership in the group of the schedule's processes.
 pub(super) struct Peers {
@@ -28,7 +28,7 @@ impl Peers {
     pub(super) async fn join(group: Group, lease: Duration, cron: &Cron) -> Result<Self, Error> {
         let start = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
         let payload =
-            format!("{start:020}{CONTROLLABLE} {} {}", cron.expression(), cron.zone_name());
+            format!("{start:020}{OBEYS_PAUSES_MARK} {} {}", cron.expression(), cron.zone_name());
         let membership =
             persist_while_full(|| group.join(&payload).lease(lease).into_future()).await?;
 
@@ -39,7 +39,7 @@ impl Peers {
     #[compile_once]
     pub(super) async fn stay_member(&self) -> Error {
         self.membership.lost().await;
-        let mut denials = Denials::default();
+        let mut denials = RecentDenials::default();
         loop {
             let join = || self.group.join(&self.payload).lease(self.lease).into_future();
             match denials.tolerate(persist_while_full(join).await).await {
@@ -66,11 +66,11 @@ impl Peers {
 
 /// Returns the number of a schedule's processes. Fails if one would ignore a pause or a trigger.
 pub(super) async fn count_controllable(client: &Client, name: &str) -> Result<usize, Error> {
-    let members = client.group(&format!("{PREFIX}{name}")).members().await?;
+    let members = client.group(&format!("{KEY_PREFIX}{name}")).members().await?;
     let mut payloads = members.iter().map(|member| String::from_utf8_lossy(&member.payload));
-    if payloads
-        .all(|payload| payload.split(' ').next().is_some_and(|start| start.contains(CONTROLLABLE)))
-    {
+    if payloads.all(|payload| {
+        payload.split(' ').next().is_some_and(|start| start.contains(OBEYS_PAUSES_MARK))
+    }) {
         return Ok(members.len());
     }
 

@@ -13,9 +13,9 @@ use crate::queue::operating::nearest;
 use crate::queue::retry::persist_while_full;
 
 /// The start of the name of each schedule's key, lock and group.
-pub(super) const PREFIX: &str = "althing/schedules/";
+pub(super) const KEY_PREFIX: &str = "althing/schedules/";
 /// The reason of the failure of a tick whose process has ended without storing an outcome.
-pub(super) const ABANDONED: &str = "its process has ended";
+pub(super) const ABANDONED_REASON: &str = "its process has ended";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -69,20 +69,20 @@ impl Record {
                 return Self::decode(&entry);
             }
 
-            let now = unix(clock::system_time());
+            let now = to_unix_seconds(clock::system_time());
             let mut record = Self { passed: now, created: Some(now), ..Self::default() };
             record.set_cron(cron);
-            if record.store(client, key).await? {
+            if record.store_if_unchanged(client, key).await? {
                 return Ok(record);
             }
         }
     }
 
     pub(super) fn start(&mut self, tick: SystemTime, machine: &str, cron: &Cron) {
-        let abandoned = self.last.as_ref().map(|_| ABANDONED.to_owned());
+        let abandoned = self.last.as_ref().map(|_| ABANDONED_REASON.to_owned());
         self.earlier_failure = self.outcome.take().map_or(abandoned, Result::err);
-        self.last = Some((unix(tick), machine.to_owned()));
-        self.started = Some(unix(clock::system_time()));
+        self.last = Some((to_unix_seconds(tick), machine.to_owned()));
+        self.started = Some(to_unix_seconds(clock::system_time()));
         self.sent = [None, self.sent[0].take()];
         self.message = None;
         self.set_cron(cron);
@@ -98,7 +98,11 @@ impl Record {
 
     /// Writes the record unless another process has changed it since, and returns whether it did.
     #[compile_once]
-    pub(super) async fn store(&mut self, client: &Client, key: &str) -> Result<bool, Error> {
+    pub(super) async fn store_if_unchanged(
+        &mut self,
+        client: &Client,
+        key: &str,
+    ) -> Result<bool, Error> {
         self.nonce = rand::random();
         let write = Write::put(key, serde_json::to_vec(self).expect("a record is JSON"));
         let write =
@@ -126,26 +130,26 @@ impl Record {
     }
 }
 
-pub(super) fn unix(time: SystemTime) -> u64 {
+pub(super) fn to_unix_seconds(time: SystemTime) -> u64 {
     time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-pub(super) fn time(unix: u64) -> SystemTime {
+pub(super) fn from_unix_seconds(unix: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(unix.min(u64::from(u32::MAX) << 4))
 }
 
 /// Forgets the last tick and the pause of a schedule.
 pub async fn delete(client: &Client, name: &str) -> Result<(), Error> {
     check_exists(client, name).await?;
-    for key in [trigger::key(name), pause::key(name), format!("{PREFIX}{name}")] {
+    for key in [trigger::key(name), pause::key(name), format!("{KEY_PREFIX}{name}")] {
         client.kv().delete(&key).await?;
     }
     Ok(())
 }
 
 pub(super) async fn check_exists(client: &Client, name: &str) -> Result<(), Error> {
-    let entries = client.kv().list(PREFIX).await?;
-    let names = entries.iter().map(|entry| &entry.key[PREFIX.len()..]);
+    let entries = client.kv().list(KEY_PREFIX).await?;
+    let names = entries.iter().map(|entry| &entry.key[KEY_PREFIX.len()..]);
     if names.clone().any(|known| known == name) {
         return Ok(());
     }

@@ -12,14 +12,14 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::peers::Peers;
-use super::record::{Record, Sent, time, unix};
-use super::turns::{Turn, wait_until};
+use super::record::{Record, Sent, from_unix_seconds, to_unix_seconds};
+use super::turns::{DueTick, wait_until};
 use super::{FINISH_TIMEOUT, Missed, Schedule};
-use crate::queue::retry::{Denials, persist_while_full};
+use crate::queue::retry::{RecentDenials, persist_while_full};
 use crate::queue::rules::{overdue_reason, storable_reason};
 use crate::queue::{Message, Queue, check_message};
 use crate::work::roster::Source;
-use crate::work::{Ending, Failure, Finish, Interrupt, Limits, Run, Worker};
+use crate::work::{AttemptEnd, AttemptLimits, Ending, Failure, Interrupt, Run, Worker};
 
 /// A tick that has lost its lock is interrupted this long before the next tick. Half of the time is
 /// for its cleanup, and half for the clocks of other machines.
@@ -33,7 +33,7 @@ impl Schedule {
         worker: &Worker,
         destination: Option<&Queue>,
         stop: impl Future<Output = ()>,
-        act: impl Fn(Arc<Run>, Turn) -> F,
+        act: impl Fn(Arc<Run>, DueTick) -> F,
     ) -> Result<(), Error> {
         self.validate()?;
 
@@ -46,11 +46,11 @@ impl Schedule {
         };
 
         let run = Run::new(worker, Source::new("schedule", self.name.clone()));
-        let turns = self.turns(worker, destination, &peers);
+        let turns = self.due_ticks(worker, destination, &peers);
         let start = |turn| act(run.clone(), turn);
         tokio::select! {
             error = peers.stay_member() => Err(error),
-            never = self.triggers.follow(&self.client) => match never {},
+            never = self.triggers.poll_forever(&self.client) => match never {},
             result = run.serve(&self.client, stop, turns, start) => result,
         }
     }
@@ -59,22 +59,24 @@ impl Schedule {
     pub(super) async fn run_tick(
         &self,
         run: Arc<Run>,
-        mut turn: Turn,
+        mut turn: DueTick,
         interrupt: Interrupt,
         work: impl Future<Output = Result<(), Failure>>,
     ) -> Result<(), Error> {
         let key = self.key();
         let is_stored = tokio::select! {
-            is_stored = turn.record.store(&self.client, &key) => is_stored?,
+            is_stored = turn.record.store_if_unchanged(&self.client, &key) => is_stored?,
             () = run.interrupted() => false,
         };
 
         if is_stored {
             turn.record.outcome = Some(self.attempt(&run, &mut turn, &interrupt, work).await);
             if self.missed == Missed::Skip {
-                turn.record.passed = unix(self.skip_missed(time(turn.record.passed)));
+                turn.record.passed =
+                    to_unix_seconds(self.skip_missed(from_unix_seconds(turn.record.passed)));
             }
-            let _ = timeout(FINISH_TIMEOUT, turn.record.store(&self.client, &key)).await;
+            let _ =
+                timeout(FINISH_TIMEOUT, turn.record.store_if_unchanged(&self.client, &key)).await;
         }
 
         turn.end().await;
@@ -83,7 +85,7 @@ impl Schedule {
 
     pub(super) async fn send_tick(
         &self,
-        mut turn: Turn,
+        mut turn: DueTick,
         queue: &Queue,
         message: Message,
     ) -> Result<(), Error> {
@@ -109,21 +111,21 @@ impl Schedule {
             sent?;
             logging::info!(schedule = self.name, tick = due, "a tick is sent");
             turn.record.outcome = Some(Ok(()));
-            turn.record.store(&self.client, &self.key()).await?;
+            turn.record.store_if_unchanged(&self.client, &self.key()).await?;
         }
 
         turn.end().await;
         Ok(())
     }
 
-    fn turns<'a>(
+    fn due_ticks<'a>(
         &'a self,
         worker: &'a Worker,
         destination: Option<&'a Queue>,
         peers: &'a Peers,
-    ) -> BoxStream<'a, Result<Turn, Error>> {
+    ) -> BoxStream<'a, Result<DueTick, Error>> {
         let next = move |(one_at_a_time, mut known): (Arc<Semaphore>, Option<Record>)| async move {
-            let mut denials = Denials::default();
+            let mut denials = RecentDenials::default();
             loop {
                 let own = one_at_a_time.clone().acquire_owned().await.expect("it is never closed");
                 let turn = self.next_turn(worker, destination, peers, &mut known, own).await;
@@ -138,7 +140,7 @@ impl Schedule {
     async fn attempt(
         &self,
         run: &Run,
-        Turn { guard, tick, record, .. }: &mut Turn,
+        DueTick { guard, tick, record, .. }: &mut DueTick,
         interrupt: &Interrupt,
         work: impl Future<Output = Result<(), Failure>>,
     ) -> Result<(), String> {
@@ -148,18 +150,20 @@ impl Schedule {
 
         let span = logging::info_span!("tick", schedule, tick = due);
         let deadline = self.time_limit.map(|limit| clock::now().saturating_add(limit));
-        let limits = Limits { lost: self.lost(guard, time(record.passed)), deadline };
+        let limits = AttemptLimits {
+            lost: self.wait_until_lock_lost(guard, from_unix_seconds(record.passed)),
+            deadline,
+        };
         let reason = match run.supervise(limits, interrupt, span, work).await {
-            Finish::Returned(Ok(())) => return Ok(()),
-            Finish::Returned(Err(error)) | Finish::Interrupted(Ending::TimeLimit, Some(error)) => {
-                error.to_string()
-            }
-            Finish::Panicked(message) => format!("the handler panicked: {message}"),
-            Finish::Interrupted(Ending::TimeLimit, None) => {
+            AttemptEnd::Returned(Ok(())) => return Ok(()),
+            AttemptEnd::Returned(Err(error))
+            | AttemptEnd::Interrupted(Ending::TimeLimit, Some(error)) => error.to_string(),
+            AttemptEnd::Panicked(message) => format!("the handler panicked: {message}"),
+            AttemptEnd::Interrupted(Ending::TimeLimit, None) => {
                 overdue_reason(self.time_limit.unwrap_or_default())
             }
-            Finish::Interrupted(Ending::Lost, _) => "the lock was lost".to_owned(),
-            Finish::Interrupted(Ending::Stop, _) => "its worker has stopped".to_owned(),
+            AttemptEnd::Interrupted(Ending::Lost, _) => "the lock was lost".to_owned(),
+            AttemptEnd::Interrupted(Ending::Stop, _) => "its worker has stopped".to_owned(),
         };
 
         let reason = storable_reason(&reason);
@@ -172,7 +176,7 @@ impl Schedule {
     /// The stored record keeps everybody from starting this tick again. A tick therefore outlasts
     /// its lock until the next one is due, and takes the lock again meanwhile.
     #[compile_once]
-    async fn lost(&self, guard: &mut Guard, passed: SystemTime) -> Duration {
+    async fn wait_until_lock_lost(&self, guard: &mut Guard, passed: SystemTime) -> Duration {
         loop {
             let loss = guard.lost().await;
 

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::Cron;
 use super::pause::Pause;
-use super::record::{ABANDONED, PREFIX, Record, Sent, time};
+use super::record::{ABANDONED_REASON, KEY_PREFIX, Record, Sent, from_unix_seconds};
 use super::trigger::Trigger;
 use crate::queue::{Feature, Found, GroupName, Queue, Stage};
 
@@ -58,33 +58,33 @@ impl Status {
 
 /// Lists the schedules that have been started.
 pub async fn list(client: &Client) -> Result<Vec<Status>, Error> {
-    describe(client, client.kv().list(PREFIX).await?).await
+    statuses_of(client, client.kv().list(KEY_PREFIX).await?).await
 }
 
 /// Like [`list`], for one page of names.
 pub async fn list_page(client: &Client, page: &Page) -> Result<Vec<Status>, Error> {
     let kv = client.kv();
     let mut entries = Vec::new();
-    for listed in kv.list_keys(&page.under(PREFIX)).await? {
+    for listed in kv.list_keys(&page.under(KEY_PREFIX)).await? {
         entries.extend(kv.get(&listed.key).await?);
     }
-    describe(client, entries).await
+    statuses_of(client, entries).await
 }
 
-async fn describe(client: &Client, entries: Vec<Entry>) -> Result<Vec<Status>, Error> {
-    const REQUESTS_MAX: usize = 8;
-    let describe = |entry: Entry| async move { describe_one(client, &entry).await };
-    stream::iter(entries).map(describe).buffered(REQUESTS_MAX).try_collect().await
+async fn statuses_of(client: &Client, entries: Vec<Entry>) -> Result<Vec<Status>, Error> {
+    const CONCURRENT_REQUESTS_MAX: usize = 8;
+    let describe = |entry: Entry| async move { status_of(client, &entry).await };
+    stream::iter(entries).map(describe).buffered(CONCURRENT_REQUESTS_MAX).try_collect().await
 }
 
-async fn describe_one(client: &Client, entry: &Entry) -> Result<Status, Error> {
+async fn status_of(client: &Client, entry: &Entry) -> Result<Status, Error> {
     let record = Record::decode(entry)?;
     let [sent, sent_before] = &record.sent;
 
     let ending = match sent {
         Some(sent) => outcome_of_message(client, sent).await?,
         None if record.last.is_some() && record.outcome.is_none() => {
-            is_abandoned(client, entry).await?.then(|| Err(ABANDONED.to_owned()))
+            is_abandoned(client, entry).await?.then(|| Err(ABANDONED_REASON.to_owned()))
         }
         None => record.outcome.clone(),
     };
@@ -95,7 +95,7 @@ async fn describe_one(client: &Client, entry: &Entry) -> Result<Status, Error> {
         (None, None) => record.earlier_failure,
     };
 
-    let name = &entry.key[PREFIX.len()..];
+    let name = &entry.key[KEY_PREFIX.len()..];
     let pause = Pause::read(client, name).await?;
     let message =
         |sent: &Sent| Some((GroupName::new(&sent.queue, &sent.group).ok()?, sent.id.clone()));
@@ -104,7 +104,7 @@ async fn describe_one(client: &Client, entry: &Entry) -> Result<Status, Error> {
         name: name.to_owned(),
         expression: record.expression,
         zone: record.zone,
-        last: record.last.map(|last| (time(last.0), last.1)),
+        last: record.last.map(|last| (from_unix_seconds(last.0), last.1)),
         is_only_sent: sent.is_some() && ending.is_none(),
         outcome: ending.or(record.outcome),
         processes: client.group(&entry.key).members().await?.len(),
@@ -113,13 +113,13 @@ async fn describe_one(client: &Client, entry: &Entry) -> Result<Status, Error> {
             .await?
             .is_some_and(|trigger| Some(trigger.id) != record.trigger),
         due: None,
-        started: record.started.map(time),
+        started: record.started.map(from_unix_seconds),
         time_limit: record.time_limit,
         message: sent.as_ref().and_then(message),
         failure,
     };
 
-    let passed = time(record.passed).max(pause.skips_until(clock::system_time()));
+    let passed = from_unix_seconds(record.passed).max(pause.skips_until(clock::system_time()));
     status.due =
         status.cron().and_then(|cron| cron.next_after(passed)).filter(|_| !status.is_paused);
     Ok(status)
@@ -138,9 +138,9 @@ async fn outcome_of_message(
     sent: &Sent,
 ) -> Result<Option<Result<(), String>>, Error> {
     /// One failed attempt is an ordinary retry.
-    const FAILURES_MIN: u32 = 2;
+    const REPORTED_FAILURES_MIN: u32 = 2;
     /// A cluster reads the whole backlog ahead of an unfinished message.
-    const SEARCH_TIME: Duration = Duration::from_millis(200);
+    const MESSAGE_SEARCH_TIMEOUT: Duration = Duration::from_millis(200);
 
     let queue = Queue::new(client, &sent.queue).group(&sent.group);
     match queue.guarantees().await {
@@ -149,7 +149,7 @@ async fn outcome_of_message(
         _ => return Ok(None),
     }
 
-    let found = match timeout(SEARCH_TIME, queue.find(&sent.id)).await {
+    let found = match timeout(MESSAGE_SEARCH_TIMEOUT, queue.find(&sent.id)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::Denied => None,
         Ok(found) => found?,
         Err(_) if queue.is_unfinished(&sent.id).await? => None,
@@ -161,7 +161,7 @@ async fn outcome_of_message(
         Some(Found::Stored(Stage::Dead, peeked)) => peeked.reason.map(Err),
         Some(Found::Stored(_, peeked)) => peeked
             .attempt
-            .filter(|attempt| attempt.number >= FAILURES_MIN)
+            .filter(|attempt| attempt.number >= REPORTED_FAILURES_MIN)
             .and_then(|attempt| attempt.error)
             .map(Err),
         _ => None,

@@ -12,15 +12,15 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
 
 use super::peers::count_controllable;
-use super::record::{check_exists, time};
+use super::record::{check_exists, from_unix_seconds};
 use crate::queue::retry::persist_while_full;
 
-const PREFIX: &str = "althing/schedule-triggers/";
+const KEY_PREFIX: &str = "althing/schedule-triggers/";
 /// The interval at which a client looks for requests.
-const POLL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn key(name: &str) -> String {
-    format!("{PREFIX}{name}")
+    format!("{KEY_PREFIX}{name}")
 }
 
 /// One stored request.
@@ -40,7 +40,7 @@ impl Trigger {
     }
 
     pub(super) fn time(self) -> SystemTime {
-        time(Duration::from_micros(self.id).as_secs())
+        from_unix_seconds(Duration::from_micros(self.id).as_secs())
     }
 
     /// Deletes the request, unless a newer one has replaced it.
@@ -61,11 +61,11 @@ pub struct Triggers {
 
 impl Triggers {
     #[compile_once]
-    pub(super) async fn follow(&self, client: &Client) -> Infallible {
+    pub(super) async fn poll_forever(&self, client: &Client) -> Infallible {
         let _reader = self.reader.lock().await;
         loop {
-            sleep(POLL).await;
-            match client.kv().list(PREFIX).await {
+            sleep(POLL_INTERVAL).await;
+            match client.kv().list(KEY_PREFIX).await {
                 Ok(found) => {
                     _ = self.keys.send_replace(found.into_iter().map(|entry| entry.key).collect())
                 }
@@ -75,7 +75,7 @@ impl Triggers {
     }
 
     /// Waits until a later read finds a request for this schedule.
-    pub(super) async fn seen(&self, name: &str) {
+    pub(super) async fn wait_for_request(&self, name: &str) {
         let key = key(name);
         let mut keys = self.keys.subscribe();
         while keys.changed().await.is_ok() && !keys.borrow().contains(&key) {}

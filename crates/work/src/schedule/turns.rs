@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::pause::Pause;
 use super::peers::Peers;
-use super::record::{Record, time, unix};
+use super::record::{Record, from_unix_seconds, to_unix_seconds};
 use super::trigger::Trigger;
 use super::{FINISH_TIMEOUT, Missed, Schedule, Tick};
 use crate::queue::Queue;
@@ -20,17 +20,18 @@ use crate::work::Worker;
 
 /// How late a tick can start under [`Missed::Skip`], and how far ahead a stored tick can be
 /// without a warning.
-const TOLERANCE: Duration = Duration::from_secs(60);
+const LATENESS_TOLERANCE: Duration = Duration::from_secs(60);
 /// Maximum number of missed ticks that [`Missed::All`] runs.
-const BACKLOG_MAX: usize = 1000;
+const MISSED_TICKS_MAX: usize = 1000;
 /// The intervals at which a tick asks whether the message before it has finished.
-const MESSAGE_PAUSE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+const PREVIOUS_MESSAGE_POLL: Backoff =
+    Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 /// How long before a tick a process restores a record that the engine has lost. Once the tick is
 /// due, only the lost record could tell whether another process has started it.
-const RESTORE_LEAD: Duration = Duration::from_secs(2);
+const RESTORE_BEFORE_TICK: Duration = Duration::from_secs(2);
 
 /// A tick that is due, with the lock, and a record that has the tick but is not stored yet.
-pub(super) struct Turn {
+pub(super) struct DueTick {
     pub(super) guard: Guard,
     pub(super) record: Record,
     pub(super) tick: Tick,
@@ -42,7 +43,7 @@ pub(super) struct Turn {
     _one_at_a_time: OwnedSemaphorePermit,
 }
 
-impl Turn {
+impl DueTick {
     #[compile_once]
     pub(super) async fn end(self) {
         // If the release fails, the lease expires.
@@ -61,8 +62,8 @@ impl Schedule {
 
         loop {
             let mut record = Record::read_or_start(&self.client, &key, &self.cron).await?;
-            if time(record.passed) > clock::system_time() + TOLERANCE {
-                let until = self.cron.format(time(record.passed));
+            if from_unix_seconds(record.passed) > clock::system_time() + LATENESS_TOLERANCE {
+                let until = self.cron.format(from_unix_seconds(record.passed));
                 let remedy = "correct the clocks, and delete the schedule";
                 logging::warn!(schedule, until, "the last tick is in the future; {remedy}");
             }
@@ -72,9 +73,9 @@ impl Schedule {
             }
 
             let before = format!("{} {}", record.expression, record.zone);
-            record.passed = record.passed.max(unix(clock::system_time()));
+            record.passed = record.passed.max(to_unix_seconds(clock::system_time()));
             record.set_cron(&self.cron);
-            if record.store(&self.client, &key).await? {
+            if record.store_if_unchanged(&self.client, &key).await? {
                 logging::info!(schedule, before, "the times have changed");
                 return Ok(peers);
             }
@@ -91,9 +92,9 @@ impl Schedule {
         peers: &Peers,
         known: &mut Option<Record>,
         own: OwnedSemaphorePermit,
-    ) -> Result<Turn, Error> {
+    ) -> Result<DueTick, Error> {
         let has_ended = || Error::new(ErrorKind::Input, "the schedule has ended");
-        let mut passed = time(self.record(known).await?.passed);
+        let mut passed = from_unix_seconds(self.read_record(known).await?.passed);
 
         loop {
             self.wait_for_tick(self.cron.next_after(passed).ok_or_else(has_ended)?, known).await?;
@@ -104,8 +105,8 @@ impl Schedule {
             };
             let guard = self.lock().await?;
 
-            let mut record = self.record(known).await?;
-            passed = passed.max(time(record.passed));
+            let mut record = self.read_record(known).await?;
+            passed = passed.max(from_unix_seconds(record.passed));
             let now = clock::system_time();
             passed = self.skip_paused(passed, now).await?;
 
@@ -118,15 +119,23 @@ impl Schedule {
                 let schedule = &self.name;
                 logging::warn!(schedule, times, "a newer process has other times; standing by");
             } else if !is_behind
-                && let Some(time) = trigger.map(Trigger::time).or_else(|| self.choose(passed, now))
+                && let Some(time) =
+                    trigger.map(Trigger::time).or_else(|| self.apply_missed_rule(passed, now))
             {
                 // An extra tick replaces none of the others.
-                record.passed = unix(if trigger.is_some() { passed } else { time });
+                record.passed = to_unix_seconds(if trigger.is_some() { passed } else { time });
                 record.trigger = trigger.map(|trigger| trigger.id).or(record.trigger);
                 record.start(time, &worker.machine, &self.cron);
                 record.time_limit = self.time_limit;
                 let tick = Tick { time, token: guard.token() };
-                return Ok(Turn { tick, trigger, guard, record, _slot: slot, _one_at_a_time: own });
+                return Ok(DueTick {
+                    tick,
+                    trigger,
+                    guard,
+                    record,
+                    _slot: slot,
+                    _one_at_a_time: own,
+                });
             }
 
             let _ = timeout(FINISH_TIMEOUT, guard.release()).await;
@@ -137,7 +146,7 @@ impl Schedule {
 
             let id = record.message.as_deref();
             logging::warn!(schedule = self.name, id, "a tick waits for the message before it");
-            let mut backoff = MESSAGE_PAUSE;
+            let mut backoff = PREVIOUS_MESSAGE_POLL;
             while self.is_behind(destination, &record).await? {
                 backoff.pause().await;
             }
@@ -188,15 +197,15 @@ impl Schedule {
         let reaches = |time| async move {
             tokio::select! {
                 () = wait_until(time) => true,
-                () = self.triggers.seen(&self.name) => false,
+                () = self.triggers.wait_for_request(&self.name) => false,
             }
         };
 
-        if clock::system_time() < due - RESTORE_LEAD {
-            if !reaches(due - RESTORE_LEAD).await {
+        if clock::system_time() < due - RESTORE_BEFORE_TICK {
+            if !reaches(due - RESTORE_BEFORE_TICK).await {
                 return Ok(());
             }
-            self.record(known).await?;
+            self.read_record(known).await?;
         }
 
         reaches(due).await;
@@ -213,14 +222,16 @@ impl Schedule {
     }
 
     /// Reads the record, and warns if any process has created it anew since the `known` one.
-    async fn record(&self, known: &mut Option<Record>) -> Result<Record, Error> {
+    async fn read_record(&self, known: &mut Option<Record>) -> Result<Record, Error> {
         let record = Record::read_or_start(&self.client, &self.key(), &self.cron).await?;
         if let Some(before) = known.replace(record.clone())
             && let Some(created) = record.created.filter(|created| Some(*created) != before.created)
         {
             let schedule = &self.name;
             logging::warn!(schedule, "the schedule was deleted, or the engine has lost its data");
-            if let Some((from, until)) = self.format_range(time(before.passed), time(created)) {
+            if let Some((from, until)) =
+                self.format_range(from_unix_seconds(before.passed), from_unix_seconds(created))
+            {
                 logging::warn!(schedule, from, until, "ticks that may not have run are skipped");
             }
         }
@@ -238,13 +249,13 @@ impl Schedule {
     }
 
     /// Applies the rule for missed ticks, and logs those that it drops.
-    fn choose(&self, passed: SystemTime, now: SystemTime) -> Option<SystemTime> {
+    fn apply_missed_rule(&self, passed: SystemTime, now: SystemTime) -> Option<SystemTime> {
         let first = self.cron.next_after(passed).filter(|first| *first <= now)?;
 
         let (since, count) = match self.missed {
             Missed::Latest => (passed, 1),
-            Missed::Skip => (passed.max(now - TOLERANCE), 1),
-            Missed::All => (passed, BACKLOG_MAX),
+            Missed::Skip => (passed.max(now - LATENESS_TOLERANCE), 1),
+            Missed::All => (passed, MISSED_TICKS_MAX),
         };
         let chosen = self.cron.last_ticks(since, now, count).first().copied();
 

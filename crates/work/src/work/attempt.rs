@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::Interrupt;
-use crate::queue::hold::Hold;
+use crate::queue::hold::MessageLease;
 use crate::queue::{Delivery, GroupName, Message};
 
 /// One attempt at a message.
@@ -25,7 +25,7 @@ pub struct Attempt {
     token: Token,
     time_limit: Option<Duration>,
     interrupt: Interrupt,
-    hold: Option<Arc<Hold>>,
+    hold: Option<Arc<MessageLease>>,
     /// Where the handler puts its result. Only the step of a saga has one.
     result: Option<Arc<Mutex<Option<Box<RawValue>>>>>,
 }

@@ -15,13 +15,13 @@ use tokio::time::sleep;
 
 use super::failure::Next;
 use super::roster::Source;
-use super::run::{Finish, Limits, Run, drained_error, spawn_aborting_on_drop};
+use super::run::{AttemptEnd, AttemptLimits, Run, drained_error, spawn_aborting_on_drop};
 use super::{Attempt, Ending, Failure, Interrupt, Worker};
-use crate::queue::retry::Denials;
+use crate::queue::retry::RecentDenials;
 use crate::queue::{Consumer, Delivery, Settled};
 
 /// An attempt leaves a record once it has run this long.
-const LONG_ATTEMPT: Duration = Duration::from_secs(5);
+const LONG_ATTEMPT_THRESHOLD: Duration = Duration::from_secs(5);
 /// The least time between two counts of the messages that a rate holds back.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -31,19 +31,19 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Consuming {
     worker: Worker,
     pub(crate) consumer: Consumer,
-    intake: Intake,
+    intake: IntakeRules,
     confirms: bool,
 }
 
 /// When a source stops taking messages, and whether it takes them only on demand.
 #[derive(Clone, Debug, Default)]
-struct Intake {
+struct IntakeRules {
     idle_max: Option<Duration>,
     demand: Option<Arc<Semaphore>>,
 }
 
 /// A message with a slot, and with what its admission has found.
-struct Offer<T> {
+struct AdmittedMessage<T> {
     delivery: Delivery,
     slot: OwnedSemaphorePermit,
     admitted: T,
@@ -51,7 +51,7 @@ struct Offer<T> {
 
 impl Consuming {
     pub(super) fn new(worker: Worker, consumer: Consumer) -> Self {
-        Self { worker, consumer, intake: Intake::default(), confirms: false }
+        Self { worker, consumer, intake: IntakeRules::default(), confirms: false }
     }
 
     /// Returns once no attempt runs, and no message has been ready for this time.
@@ -103,11 +103,12 @@ impl Consuming {
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
         let Self { worker, consumer, intake, confirms } = self;
-        let run = Run::new(&worker, Source::new("queue", consumer.names()));
+        let run = Run::new(&worker, Source::new("queue", consumer.describe_groups()));
 
         let handler = Arc::new(handler);
-        let start =
-            |offer| spawn_aborting_on_drop(attempt(run.clone(), offer, handler.clone(), confirms));
+        let start = |offer| {
+            spawn_aborting_on_drop(run_attempt(run.clone(), offer, handler.clone(), confirms))
+        };
         let offers = offers(&worker, &consumer, intake, admit);
         let result = run.serve(&consumer.client, pending(), offers, start).await;
 
@@ -158,17 +159,17 @@ impl Consumer {
         handler: impl AsyncFn(&Delivery) -> Result<(), E>,
     ) -> Result<(), Error> {
         let worker = Worker::new(concurrency.try_into().unwrap_or(u32::MAX));
-        let run = Run::new(&worker, Source::new("queue", self.names()));
+        let run = Run::new(&worker, Source::new("queue", self.describe_groups()));
 
-        let offers = offers(&worker, self, Intake::default(), |_| Ok(()));
+        let offers = offers(&worker, self, IntakeRules::default(), |_| Ok(()));
         let start = |offer| borrowed_attempt(&run, offer, &handler);
         run.serve(&self.client, stop, offers, start).await
     }
 }
 
-async fn attempt<T, F: Future<Output = Result<(), Failure>>>(
+async fn run_attempt<T, F: Future<Output = Result<(), Failure>>>(
     run: Arc<Run>,
-    Offer { mut delivery, slot, admitted }: Offer<T>,
+    AdmittedMessage { mut delivery, slot, admitted }: AdmittedMessage<T>,
     handler: Arc<impl Fn(T, Attempt) -> F>,
     confirms: bool,
 ) -> Result<(), Error> {
@@ -178,51 +179,58 @@ async fn attempt<T, F: Future<Output = Result<(), Failure>>>(
     let span = delivery.span();
     let attempt = Attempt::new(&mut delivery, interrupt.clone());
     let work = async { handler(admitted, attempt).await };
-    let finish = run.supervise(limits(&delivery), &interrupt, span, work).await;
+    let finish = run.supervise(attempt_limits(&delivery), &interrupt, span, work).await;
 
-    conclude(&run, delivery, finish, confirms).await;
+    store_outcome(&run, delivery, finish, confirms).await;
     drop(slot);
     Ok(())
 }
 
 async fn borrowed_attempt<E: fmt::Display>(
     run: &Run,
-    Offer { delivery, slot, .. }: Offer<()>,
+    AdmittedMessage { delivery, slot, .. }: AdmittedMessage<()>,
     handler: &impl AsyncFn(&Delivery) -> Result<(), E>,
 ) -> Result<(), Error> {
     let interrupt = Interrupt::default();
     let work = async { handler(&delivery).await.map_err(Failure::retry) };
-    let finish = run.supervise(limits(&delivery), &interrupt, delivery.span(), work).await;
-    conclude(run, delivery, finish, false).await;
+    let finish = run.supervise(attempt_limits(&delivery), &interrupt, delivery.span(), work).await;
+    store_outcome(run, delivery, finish, false).await;
     drop(slot);
     Ok(())
 }
 
-fn limits(delivery: &Delivery) -> Limits<impl Future<Output = Duration>> {
+fn attempt_limits(delivery: &Delivery) -> AttemptLimits<impl Future<Output = Duration>> {
     let lost = async {
         tokio::select! {
             rest = delivery.lease_lost() => return rest,
-            () = sleep(LONG_ATTEMPT) => delivery.record(None),
+            () = sleep(LONG_ATTEMPT_THRESHOLD) => delivery.store_attempt_record(None),
         }
         delivery.lease_lost().await
     };
-    Limits { lost, deadline: delivery.deadline() }
+    AttemptLimits { lost, deadline: delivery.deadline() }
 }
 
 /// Stores the outcome. A message with only one attempt waits until it is stored, because a crash in
 /// the next handler would otherwise make it dead.
-async fn conclude(run: &Run, delivery: Delivery, finish: Finish<(), Failure>, confirms: bool) {
+async fn store_outcome(
+    run: &Run,
+    delivery: Delivery,
+    finish: AttemptEnd<(), Failure>,
+    confirms: bool,
+) {
     let note = |failure| run.activity.outcomes.add(&delivery, failure);
     match &finish {
-        Finish::Returned(Ok(())) => note(None),
-        Finish::Returned(Err(Failure { next: Next::Retry(_) | Next::Reject, reason, .. }))
-        | Finish::Panicked(reason) => note(Some(reason)),
-        Finish::Interrupted(Ending::TimeLimit, _) => note(Some("it exceeded its time limit")),
+        AttemptEnd::Returned(Ok(())) => note(None),
+        AttemptEnd::Returned(Err(Failure {
+            next: Next::Retry(_) | Next::Reject, reason, ..
+        }))
+        | AttemptEnd::Panicked(reason) => note(Some(reason)),
+        AttemptEnd::Interrupted(Ending::TimeLimit, _) => note(Some("it exceeded its time limit")),
         _ => {}
     }
 
     let must_confirm = confirms || delivery.is_only_attempt();
-    if must_confirm && !matches!(finish, Finish::Interrupted(Ending::Lost, _)) {
+    if must_confirm && !matches!(finish, AttemptEnd::Interrupted(Ending::Lost, _)) {
         let id = delivery.message().id.clone();
         tokio::select! {
             // Closing the consumer waits a bounded time for it.
@@ -236,16 +244,16 @@ async fn conclude(run: &Run, delivery: Delivery, finish: Finish<(), Failure>, co
     }
 }
 
-fn settle(delivery: Delivery, finish: Finish<(), Failure>) -> Settled {
+fn settle(delivery: Delivery, finish: AttemptEnd<(), Failure>) -> Settled {
     match finish {
-        Finish::Returned(Ok(())) => delivery.done(),
-        Finish::Returned(Err(failure)) => fail(delivery, failure),
-        Finish::Panicked(message) => delivery.retry(format!("the handler panicked: {message}")),
-        Finish::Interrupted(Ending::Stop, _) => delivery.release(),
-        Finish::Interrupted(Ending::TimeLimit, Some(failure)) => {
+        AttemptEnd::Returned(Ok(())) => delivery.done(),
+        AttemptEnd::Returned(Err(failure)) => fail(delivery, failure),
+        AttemptEnd::Panicked(message) => delivery.retry(format!("the handler panicked: {message}")),
+        AttemptEnd::Interrupted(Ending::Stop, _) => delivery.release(),
+        AttemptEnd::Interrupted(Ending::TimeLimit, Some(failure)) => {
             fail(delivery, Failure { next: Next::Retry(None), ..failure })
         }
-        Finish::Interrupted(Ending::TimeLimit | Ending::Lost, _) => delivery.give_up(),
+        AttemptEnd::Interrupted(Ending::TimeLimit | Ending::Lost, _) => delivery.give_up(),
     }
 }
 
@@ -263,9 +271,9 @@ fn fail(mut delivery: Delivery, Failure { next, reason, detail }: Failure) -> Se
 fn offers<'a, T: Send + 'static>(
     worker: &'a Worker,
     consumer: &'a Consumer,
-    intake: Intake,
+    intake: IntakeRules,
     admit: impl Fn(&mut Delivery) -> Result<T, Failure> + Send + Sync + 'static,
-) -> BoxStream<'a, Result<Offer<T>, Error>> {
+) -> BoxStream<'a, Result<AdmittedMessage<T>, Error>> {
     if worker.slots.count > 1 {
         consumer.isolate();
     }
@@ -281,12 +289,12 @@ fn offers<'a, T: Send + 'static>(
 struct MessageSource<'a, A> {
     worker: &'a Worker,
     consumer: &'a Consumer,
-    intake: Intake,
+    intake: IntakeRules,
     admit: A,
 }
 
 impl<A> MessageSource<'_, A> {
-    async fn next<T>(&self) -> Result<Option<Offer<T>>, Error>
+    async fn next<T>(&self) -> Result<Option<AdmittedMessage<T>>, Error>
     where
         A: Fn(&mut Delivery) -> Result<T, Failure>,
     {
@@ -295,9 +303,9 @@ impl<A> MessageSource<'_, A> {
             permit.forget();
         }
 
-        let mut denials = Denials::default();
+        let mut denials = RecentDenials::default();
         loop {
-            self.worker.slots.free().await;
+            self.worker.slots.wait_for_free_slot().await;
             let Some(received) = denials.tolerate(self.receive().await).await? else { continue };
             let Some(mut delivery) = received else { return Ok(None) };
 
@@ -308,7 +316,7 @@ impl<A> MessageSource<'_, A> {
                 Ok(admitted) => {
                     let Some(slot) = self.worker.slots.take(1).await else { continue };
                     delivery.allow_cleanup(self.worker.cleanup);
-                    return Ok(Some(Offer { delivery, slot, admitted }));
+                    return Ok(Some(AdmittedMessage { delivery, slot, admitted }));
                 }
                 Err(failure) => fail(delivery, failure).detach(),
             }

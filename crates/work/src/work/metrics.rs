@@ -3,7 +3,7 @@
 
 use super::Ending;
 use super::roster::Source;
-use super::run::Finish;
+use super::run::AttemptEnd;
 
 /// The series of one source. A lookup for each attempt would cost more than a short handler.
 #[derive(Debug)]
@@ -41,14 +41,14 @@ impl Metrics {
         self.running.increment(change);
     }
 
-    pub(super) fn count<T, E>(&self, finish: &Finish<T, E>) {
+    pub(super) fn count<T, E>(&self, finish: &AttemptEnd<T, E>) {
         let outcome = match finish {
-            Finish::Returned(Ok(_)) => 0,
-            Finish::Returned(Err(_)) => 1,
-            Finish::Panicked(_) => 2,
-            Finish::Interrupted(Ending::Lost, _) => 3,
-            Finish::Interrupted(Ending::TimeLimit, _) => 4,
-            Finish::Interrupted(Ending::Stop, _) => 5,
+            AttemptEnd::Returned(Ok(_)) => 0,
+            AttemptEnd::Returned(Err(_)) => 1,
+            AttemptEnd::Panicked(_) => 2,
+            AttemptEnd::Interrupted(Ending::Lost, _) => 3,
+            AttemptEnd::Interrupted(Ending::TimeLimit, _) => 4,
+            AttemptEnd::Interrupted(Ending::Stop, _) => 5,
         };
         #[cfg(feature = "metrics")]
         self.attempts[outcome].increment(1);

@@ -22,7 +22,7 @@ pub use interrupt::{Ending, Interrupt};
 #[cfg(feature = "schedules")]
 pub(crate) use run::drained_error;
 #[cfg(any(feature = "jobs", feature = "schedules"))]
-pub(crate) use run::{Finish, Limits, Run, spawn_aborting_on_drop};
+pub(crate) use run::{AttemptEnd, AttemptLimits, Run, spawn_aborting_on_drop};
 pub use slots::Slots;
 
 use self::slots::Phase;
@@ -88,17 +88,17 @@ impl Worker {
 
     /// Starts no further attempt, and gives the running ones the grace time.
     pub fn stop(&self) {
-        self.slots.advance(Phase::Stopping);
+        self.slots.advance_to(Phase::Stopping);
     }
 
     /// Stops without the rest of the grace time. The running work goes back, and costs no attempt.
     pub fn interrupt(&self) {
-        self.slots.advance(Phase::Interrupted);
+        self.slots.advance_to(Phase::Interrupted);
     }
 
     /// Resolves after [`Self::stop`] or [`Self::interrupt`].
     pub async fn stopping(&self) {
-        self.slots.reached(Phase::Stopping).await;
+        self.slots.wait_for_phase(Phase::Stopping).await;
     }
 
     /// Resolves when the grace time after a stop is over.
@@ -110,7 +110,8 @@ impl Worker {
 
     async fn pass_grace(&self) {
         if !self.grace.is_zero() {
-            let _ = tokio::time::timeout(self.grace, self.slots.reached(Phase::Interrupted)).await;
+            let _ = tokio::time::timeout(self.grace, self.slots.wait_for_phase(Phase::Interrupted))
+                .await;
         }
     }
 

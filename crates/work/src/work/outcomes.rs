@@ -10,16 +10,16 @@ use super::roster::Recent;
 use crate::queue::{Delivery, GroupName, headline};
 
 /// The number of tasks that a worker publishes, which keeps its entry small.
-const PUBLISHED_MAX: usize = 24;
+const PUBLISHED_TASKS_MAX: usize = 24;
 
 #[derive(Debug, Default)]
 pub(super) struct Outcomes(Mutex<BTreeMap<GroupName, ByTask>>);
 
-type ByTask = BTreeMap<Option<Arc<str>>, Window>;
+type ByTask = BTreeMap<Option<Arc<str>>, RecentAttempts>;
 
 /// The last attempts at one task.
 #[derive(Debug, Default)]
-struct Window {
+struct RecentAttempts {
     count: u32,
     /// A bit for each attempt, which is set if it has failed. The lowest is the latest.
     failures: u64,
@@ -46,18 +46,20 @@ impl Outcomes {
     pub(super) fn recent(&self) -> Vec<Recent> {
         let mut all = Vec::new();
         for (group, tasks) in self.0.lock().iter() {
-            all.extend(tasks.iter().map(|(task, Window { count, failures, reason })| Recent {
-                group: group.to_string(),
-                task: task.as_deref().map(str::to_owned),
-                done: count - failures.count_ones(),
-                failed: failures.count_ones(),
-                streak: failures.trailing_ones(),
-                reason: (*failures != 0).then(|| reason.clone()),
+            all.extend(tasks.iter().map(|(task, RecentAttempts { count, failures, reason })| {
+                Recent {
+                    group: group.to_string(),
+                    task: task.as_deref().map(str::to_owned),
+                    done: count - failures.count_ones(),
+                    failed: failures.count_ones(),
+                    streak: failures.trailing_ones(),
+                    reason: (*failures != 0).then(|| reason.clone()),
+                }
             }));
         }
 
         all.sort_by_key(|recent| std::cmp::Reverse((recent.failed, recent.done)));
-        all.truncate(PUBLISHED_MAX);
+        all.truncate(PUBLISHED_TASKS_MAX);
         all
     }
 }

@@ -23,13 +23,13 @@ use super::outcomes::Outcomes;
 use crate::queue::GroupName;
 
 /// How long a request to drain waits for its worker.
-const REQUEST_TTL: Duration = Duration::from_hours(24);
+const DRAIN_REQUEST_TTL: Duration = Duration::from_hours(24);
 /// Maximum wait for leaving the list. After that, the lease expires.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One group of workers in the engine.
 #[derive(Debug)]
-pub(crate) struct Section {
+pub(crate) struct RosterSection {
     pub(crate) group: &'static str,
     /// The start of the keys that ask a worker to drain.
     requests: &'static str,
@@ -43,14 +43,14 @@ pub(crate) struct Section {
 
 /// The workers of jobs have a group of their own: submitters read it, and `althing job drain` must
 /// reach no other worker.
-pub(crate) const JOBS: Section = Section {
+pub(crate) const JOB_WORKERS: RosterSection = RosterSection {
     group: "althing/job-workers",
     requests: "althing/job-drains/",
     first_pause: Duration::from_millis(200),
     interval: Duration::from_secs(1),
     lease: Duration::from_secs(15),
 };
-const OTHERS: Section = Section {
+const OTHER_WORKERS: RosterSection = RosterSection {
     group: "althing/workers",
     requests: "althing/drains/",
     first_pause: Duration::from_secs(1),
@@ -127,13 +127,13 @@ pub struct Recent {
 /// The engine has no groups, or fails the request.
 pub async fn list(althing: &impl AsClient) -> Result<Vec<Entry>, Error> {
     let mut entries = Vec::new();
-    for section in [&JOBS, &OTHERS] {
+    for section in [&JOB_WORKERS, &OTHER_WORKERS] {
         for member in althing.as_client().group(section.group).members().await? {
             let payload: Value = serde_json::from_slice(&member.payload).unwrap_or_default();
             let Ok(entry) = Entry::deserialize(&payload) else { continue };
             entries.push(Entry {
                 request_key: section.request_key(member.token),
-                runs_jobs: section.group == JOBS.group,
+                runs_jobs: section.group == JOB_WORKERS.group,
                 confirms: payload.get("sources").is_some(),
                 ..entry
             });
@@ -152,7 +152,7 @@ pub async fn drain(althing: &impl AsClient, worker: &Entry) -> Result<(), Error>
     althing
         .as_client()
         .kv()
-        .write(Write::put(&worker.request_key, "").ttl(REQUEST_TTL))
+        .write(Write::put(&worker.request_key, "").ttl(DRAIN_REQUEST_TTL))
         .await
         .map(drop)
 }
@@ -190,7 +190,7 @@ impl Source {
     }
 }
 
-impl Section {
+impl RosterSection {
     fn request_key(&self, worker: Token) -> String {
         format!("{}{worker}", self.requests)
     }
@@ -198,7 +198,7 @@ impl Section {
 
 /// The sources of one worker.
 #[derive(Debug, Default)]
-pub(super) struct Listing {
+pub(super) struct ListedSources {
     activities: Mutex<Vec<Weak<Activity>>>,
     publishers: Mutex<Vec<Weak<Publisher>>>,
 }
@@ -214,7 +214,7 @@ pub(super) struct Activity {
 #[derive(Debug)]
 struct Publisher {
     client: Client,
-    section: &'static Section,
+    section: &'static RosterSection,
     guard: tokio::sync::Mutex<Option<Guard>>,
 }
 
@@ -232,7 +232,7 @@ impl Publisher {
     }
 }
 
-impl Listing {
+impl ListedSources {
     pub(super) fn add(&self, source: Source) -> Arc<Activity> {
         let activity = Arc::new(Activity {
             source,
@@ -246,7 +246,7 @@ impl Listing {
         activity
     }
 
-    fn publisher(&self, client: &Client, section: &'static Section) -> Arc<Publisher> {
+    fn publisher(&self, client: &Client, section: &'static RosterSection) -> Arc<Publisher> {
         let mut publishers = self.publishers.lock();
         publishers.retain(|known| known.strong_count() > 0);
         let known = publishers
@@ -263,8 +263,8 @@ impl Listing {
 }
 
 impl Activity {
-    const fn section(&self) -> &'static Section {
-        if self.source.id.is_some() { &JOBS } else { &OTHERS }
+    const fn section(&self) -> &'static RosterSection {
+        if self.source.id.is_some() { &JOB_WORKERS } else { &OTHER_WORKERS }
     }
 }
 
@@ -288,15 +288,15 @@ impl Membership {
         client: &Client,
         jobs: Option<Box<dyn Fn() -> Value + Send + Sync>>,
     ) -> Self {
-        let publisher = worker.slots.listing.publisher(client, &JOBS);
+        let publisher = worker.slots.listing.publisher(client, &JOB_WORKERS);
         Self { worker: worker.clone(), publisher, jobs }
     }
 
     /// Stays in the list until `work` ends.
-    pub(crate) async fn during<T>(self, work: impl Future<Output = T>) -> T {
+    pub(crate) async fn stay_listed_during<T>(self, work: impl Future<Output = T>) -> T {
         let result = tokio::select! {
             biased;
-            never = self.keep() => match never {},
+            never = self.stay_listed() => match never {},
             result = work => result,
         };
         self.leave().await;
@@ -304,7 +304,7 @@ impl Membership {
     }
 
     #[compile_once]
-    pub(crate) async fn keep(&self) -> Infallible {
+    pub(crate) async fn stay_listed(&self) -> Infallible {
         if !self.worker.is_listed {
             return pending().await;
         }
@@ -389,7 +389,7 @@ impl Membership {
             ..Entry::default()
         });
 
-        if group == JOBS.group {
+        if group == JOB_WORKERS.group {
             entry["jobs"] =
                 self.jobs.as_ref().map_or_else(|| entry["sources"].clone(), |jobs| jobs());
         }

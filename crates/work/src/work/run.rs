@@ -33,7 +33,7 @@ pub(crate) struct Run {
 }
 
 /// What ends one attempt early, besides its worker.
-pub(crate) struct Limits<L> {
+pub(crate) struct AttemptLimits<L> {
     /// Resolves at the loss of the lease, with the time until another worker can have the work.
     pub(crate) lost: L,
     /// The end of the time limit, by [`clock::now`].
@@ -41,7 +41,7 @@ pub(crate) struct Limits<L> {
 }
 
 /// How an attempt has ended.
-pub(crate) enum Finish<T, E> {
+pub(crate) enum AttemptEnd<T, E> {
     /// The handler's result counts.
     Returned(Result<T, E>),
     /// Has the panic's message.
@@ -70,18 +70,18 @@ impl Run {
         start: impl Fn(T) -> F,
     ) -> Result<(), Error> {
         let membership = Membership::new(&self.worker, client, &self.activity);
-        membership.during(pin!(self.start_and_finish(stop, offers, start))).await
+        membership.stay_listed_during(pin!(self.start_and_finish(stop, offers, start))).await
     }
 
     /// Runs `work` until it returns, panics or must end.
     pub(crate) async fn supervise<T, E>(
         &self,
-        limits: Limits<impl Future<Output = Duration>>,
+        limits: AttemptLimits<impl Future<Output = Duration>>,
         interrupt: &Interrupt,
         span: Span,
         work: impl Future<Output = Result<T, E>>,
-    ) -> Finish<T, E> {
-        let mut running = Running::new(self, interrupt);
+    ) -> AttemptEnd<T, E> {
+        let mut running = RunningAttemptGuard::new(self, interrupt);
         let work = pin!(AssertUnwindSafe(work.instrument(span)).catch_unwind());
         let finish = self.watch(limits, interrupt, work).await;
 
@@ -155,17 +155,17 @@ impl Run {
 
     async fn watch<T, E>(
         &self,
-        Limits { lost, deadline }: Limits<impl Future<Output = Duration>>,
+        AttemptLimits { lost, deadline }: AttemptLimits<impl Future<Output = Duration>>,
         interrupt: &Interrupt,
         mut work: Pin<&mut impl Future<Output = std::thread::Result<Result<T, E>>>>,
-    ) -> Finish<T, E> {
+    ) -> AttemptEnd<T, E> {
         let mut lost = pin!(lost.fuse());
         let cleanup = self.worker.cleanup;
         let overdue = clock::wait_until(deadline.unwrap_or_default());
 
         let (ending, cleanup) = tokio::select! {
             biased;
-            result = &mut work => return result.map_or_else(panicked, Finish::Returned),
+            result = &mut work => return result.map_or_else(panicked, AttemptEnd::Returned),
             () = overdue, if deadline.is_some() => (Ending::TimeLimit, cleanup),
             rest = &mut lost => (Ending::Lost, cleanup.min(rest)),
             () = self.interrupted() => (Ending::Stop, cleanup),
@@ -173,7 +173,7 @@ impl Run {
 
         interrupt.raise(ending);
         if self.worker.cleanup.is_zero() {
-            return Finish::Interrupted(ending, None);
+            return AttemptEnd::Interrupted(ending, None);
         }
 
         let result = tokio::select! {
@@ -184,21 +184,21 @@ impl Run {
         };
 
         match (ending, result) {
-            (Ending::Stop, Some(Ok(output))) => Finish::Returned(Ok(output)),
-            (_, result) => Finish::Interrupted(ending, result.and_then(Result::err)),
+            (Ending::Stop, Some(Ok(output))) => AttemptEnd::Returned(Ok(output)),
+            (_, result) => AttemptEnd::Interrupted(ending, result.and_then(Result::err)),
         }
     }
 }
 
 /// Counts one attempt as running. If the attempt is cancelled, it raises the interrupt, which tells
 /// work on other threads to end.
-struct Running<'a> {
+struct RunningAttemptGuard<'a> {
     run: &'a Run,
     interrupt: &'a Interrupt,
     has_finished: bool,
 }
 
-impl<'a> Running<'a> {
+impl<'a> RunningAttemptGuard<'a> {
     fn new(run: &'a Run, interrupt: &'a Interrupt) -> Self {
         run.activity.running.fetch_add(1, Ordering::Relaxed);
         run.metrics.add_running(1);
@@ -206,7 +206,7 @@ impl<'a> Running<'a> {
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for RunningAttemptGuard<'_> {
     fn drop(&mut self) {
         self.run.activity.running.fetch_sub(1, Ordering::Relaxed);
         self.run.metrics.add_running(-1);
@@ -216,10 +216,10 @@ impl Drop for Running<'_> {
     }
 }
 
-fn panicked<T, E>(panic: Box<dyn Any + Send>) -> Finish<T, E> {
+fn panicked<T, E>(panic: Box<dyn Any + Send>) -> AttemptEnd<T, E> {
     let formatted = panic.downcast_ref::<String>().map(String::as_str);
     let message = formatted.or_else(|| panic.downcast_ref::<&str>().copied());
-    Finish::Panicked(message.unwrap_or("it has no message").to_owned())
+    AttemptEnd::Panicked(message.unwrap_or("it has no message").to_owned())
 }
 
 /// Runs an attempt as a Tokio task, which ends when the returned future is dropped.

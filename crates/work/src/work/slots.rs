@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
-use super::roster::Listing;
+use super::roster::ListedSources;
 
 /// How long claimed work waits for a slot that another source has taken meanwhile.
-const CLAIMED_WAIT: Duration = Duration::from_millis(30);
+const SLOT_WAIT_AFTER_CLAIM: Duration = Duration::from_millis(30);
 
 /// A number of attempts that run at the same time. Several jobs and queues can share it.
 #[derive(Clone, Debug)]
@@ -18,7 +18,7 @@ pub struct Slots {
     permits: Arc<Semaphore>,
     pub(crate) count: u32,
     phase: watch::Sender<Phase>,
-    pub(super) listing: Arc<Listing>,
+    pub(super) listing: Arc<ListedSources>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +52,7 @@ impl Slots {
 
     /// Starts no further attempt. Each worker with these slots returns after its running ones.
     pub fn drain(&self) {
-        self.advance(Phase::Draining);
+        self.advance_to(Phase::Draining);
     }
 
     /// Returns whether the slots drain, or their worker stops.
@@ -68,7 +68,7 @@ impl Slots {
     /// Resolves when the slots drain, or their worker stops.
     #[doc(hidden)]
     pub async fn draining(&self) {
-        self.reached(Phase::Draining).await;
+        self.wait_for_phase(Phase::Draining).await;
     }
 
     /// Takes slots for work that no source of the library offers.
@@ -79,7 +79,7 @@ impl Slots {
     }
 
     /// Waits for a free slot without taking it, so that an idle source holds up no other.
-    pub(crate) async fn free(&self) {
+    pub(crate) async fn wait_for_free_slot(&self) {
         if self.permits.available_permits() == 0 {
             drop(self.acquire(1).await);
         }
@@ -89,15 +89,15 @@ impl Slots {
     pub(crate) async fn take(&self, count: u32) -> Option<OwnedSemaphorePermit> {
         match self.permits.clone().try_acquire_many_owned(count) {
             Ok(permit) => Some(permit),
-            Err(_) => timeout(CLAIMED_WAIT, self.acquire(count)).await.ok(),
+            Err(_) => timeout(SLOT_WAIT_AFTER_CLAIM, self.acquire(count)).await.ok(),
         }
     }
 
-    pub(super) fn advance(&self, phase: Phase) {
+    pub(super) fn advance_to(&self, phase: Phase) {
         self.phase.send_modify(|current| *current = phase.max(*current));
     }
 
-    pub(super) async fn reached(&self, phase: Phase) {
+    pub(super) async fn wait_for_phase(&self, phase: Phase) {
         // The sender outlives this call.
         let _ = self.phase.subscribe().wait_for(|current| *current >= phase).await;
     }

@@ -96,7 +96,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
             return response(ChangeDecision::Proposed);
         }
 
-        let (steps, next) = match change.plan(&membership, current) {
+        let (steps, next) = match change.plan_steps(&membership, current) {
             Ok(plan) => plan,
             Err(why) => return response(ChangeDecision::Rejected(why)),
         };

@@ -29,7 +29,7 @@ impl PublishedStatus {
     }
 
     /// Returns the index up to which the local log is both durable and committed.
-    pub(crate) fn held(&self) -> Index {
+    pub(crate) fn durable_committed_index(&self) -> Index {
         Index(self.held.load(Ordering::Relaxed))
     }
 

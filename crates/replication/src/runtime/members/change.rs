@@ -120,7 +120,7 @@ impl MemberChange {
 
     /// Returns the configuration steps for this change and the resulting configuration.
     /// `configuration` must not be joint.
-    pub(crate) fn plan(
+    pub(crate) fn plan_steps(
         &self,
         membership: &MembershipView,
         configuration: &Configuration,
@@ -255,7 +255,8 @@ mod tests {
     #[test]
     fn the_first_change_stores_the_initial_members_addresses() {
         let (membership, initial_members) = initial_cluster();
-        let (_, next) = add(4).plan(&membership, &initial_members).expect("the change is valid");
+        let (_, next) =
+            add(4).plan_steps(&membership, &initial_members).expect("the change is valid");
         let elsewhere = MembershipView::default();
         let member_infos = elsewhere.member_infos(&next);
         for number in 1..=4 {
@@ -270,14 +271,15 @@ mod tests {
                 && !add(4).is_reflected_in(&elsewhere, &initial_members)
         );
         assert!(next.is_learner(node(4)), "a new member starts as a learner");
-        let (steps, _) = add(5).plan(&elsewhere, &next).expect("the change is valid");
+        let (steps, _) = add(5).plan_steps(&elsewhere, &next).expect("the change is valid");
         assert_eq!(steps.len(), 1, "metadata is written only once");
     }
 
     #[test]
     fn invalid_changes_are_rejected_with_their_reasons() {
         let (membership, initial_members) = initial_cluster();
-        let refused = |change: MemberChange| change.plan(&membership, &initial_members).map(|_| ());
+        let refused =
+            |change: MemberChange| change.plan_steps(&membership, &initial_members).map(|_| ());
         let node4 = node(4);
         let node1 = node(1);
         assert_eq!(
@@ -298,7 +300,7 @@ mod tests {
         };
         assert_eq!(refused(twice), Err(MemberChangeRejection::PeerUrlsExist));
         let alone = Configuration::of([node1]);
-        let last = MemberChange::Remove { node: node1 }.plan(&membership, &alone).map(|_| ());
+        let last = MemberChange::Remove { node: node1 }.plan_steps(&membership, &alone).map(|_| ());
         assert_eq!(last, Err(MemberChangeRejection::NotEnoughStarted));
     }
 
@@ -312,11 +314,11 @@ mod tests {
             is_witness: true,
         };
         let (_, next) =
-            witness(4).plan(&membership, &initial_members).expect("the change is valid");
+            witness(4).plan_steps(&membership, &initial_members).expect("the change is valid");
         assert!(next.is_learner(node(4)) && next.is_witness(node(4)));
-        let second = witness(5).plan(&membership, &next).map(|_| ());
+        let second = witness(5).plan_steps(&membership, &next).map(|_| ());
         assert_eq!(second, Err(MemberChangeRejection::SecondWitness));
-        let early = witness(5).plan(&membership, &Configuration::of([node(1)])).map(|_| ());
+        let early = witness(5).plan_steps(&membership, &Configuration::of([node(1)])).map(|_| ());
         assert_eq!(early, Err(MemberChangeRejection::WitnessTooEarly));
     }
 
@@ -324,7 +326,8 @@ mod tests {
     fn a_member_that_moves_keeps_its_name() {
         let (membership, initial_members) = initial_cluster();
         let change = MemberChange::UpdateUrls { node: node(2), peer_urls: url(9) };
-        let (_, next) = change.plan(&membership, &initial_members).expect("the change is valid");
+        let (_, next) =
+            change.plan_steps(&membership, &initial_members).expect("the change is valid");
         let info = &membership.member_infos(&next)[&node(2)];
         assert_eq!((info.name.as_str(), &info.peer_urls), ("n2", &url(9)));
         assert!(change.is_reflected_in(&membership, &next));

@@ -147,7 +147,7 @@ impl Handle {
         self.linearizable_barrier().await?;
         let known = self.membership();
         if !known.committed.is_joint() {
-            change.plan(&known, &known.committed)?;
+            change.plan_steps(&known, &known.committed)?;
         }
 
         let mut may_commit = false;

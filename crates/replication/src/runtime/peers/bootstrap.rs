@@ -106,7 +106,7 @@ impl BootstrapCheck {
             for (address, result, by_name) in requests.join_all().await {
                 let why = self.waiting_reason(&result);
                 responses.extend(result.into_iter().chain(by_name));
-                if let Some(why) = self.transport.note(&address, why) {
+                if let Some(why) = self.transport.record_attempt(&address, why) {
                     tracing::info!("waiting to bootstrap the cluster: {address}: {why}");
                 }
             }

@@ -20,9 +20,9 @@ use super::handshake::{
     BootstrapRequest, BootstrapResponse, Handshake, Hello, HelloResponse, JoinRequest, JoinResponse,
 };
 use super::message::PeerMessage;
-use super::offers::{Offers, Taken};
+use super::offers::{OfferedConnection, OfferedConnections};
 use super::transport::{Connection, Transport};
-use crate::runtime::cluster_identity::{IdentityTracker, mismatch};
+use crate::runtime::cluster_identity::{IdentityTracker, mismatch_message};
 use crate::runtime::connection_limit::{ConnectionLimiter, Slot};
 use crate::runtime::handle::Handle;
 use crate::runtime::listener_set::{Accepted, ListenerSet};
@@ -62,7 +62,7 @@ pub(super) struct Acceptor<M> {
     pub(super) identity: NodeIdentity,
     pub(super) configured_cluster_id: ClusterId,
     pub(super) transport: Arc<Transport>,
-    pub(super) offers: Arc<Offers>,
+    pub(super) offers: Arc<OfferedConnections>,
     pub(super) membership: watch::Receiver<MembershipView>,
     /// Used to serve join and bootstrap requests.
     pub(super) handle: Handle,
@@ -76,7 +76,11 @@ pub(super) struct Acceptor<M> {
 
 impl<M: Message> Acceptor<M> {
     /// Accepts peers and forwards their messages to the driver, until dropped.
-    pub(super) async fn accept(self, mut listeners: ListenerSet, mut taken: mpsc::Receiver<Taken>) {
+    pub(super) async fn accept(
+        self,
+        mut listeners: ListenerSet,
+        mut taken: mpsc::Receiver<OfferedConnection>,
+    ) {
         let this = Arc::new(self);
         let limiter = ConnectionLimiter::new(CONNECTIONS_MAX);
         let mut connections = JoinSet::new();
@@ -114,7 +118,7 @@ impl<M: Message> Acceptor<M> {
         }
     }
 
-    async fn read_handshake(&self, accepted: Accepted) -> Result<Taken, FrameError> {
+    async fn read_handshake(&self, accepted: Accepted) -> Result<OfferedConnection, FrameError> {
         let mut connection = self.transport.accept(accepted).await?;
         let handshake = connection.reader.next().await?.to_vec();
         Ok((connection, handshake))
@@ -122,7 +126,7 @@ impl<M: Message> Acceptor<M> {
 
     async fn serve_connection(
         &self,
-        arrival: Either<Accepted, Taken>,
+        arrival: Either<Accepted, OfferedConnection>,
         slot: &Slot,
     ) -> Result<(), FrameError> {
         let (mut connection, handshake) = match arrival {
@@ -162,7 +166,7 @@ impl<M: Message> Acceptor<M> {
         slot: &Slot,
     ) -> Result<(), FrameError> {
         let from = hello.from;
-        let ours = self.cluster_identity.introduce(from, &*self.handle.shared);
+        let ours = self.cluster_identity.introduction_for(from, &*self.handle.shared);
         let older = Introduction::of_older_version(hello.last > Index::ZERO);
         let theirs = hello.introduction.unwrap_or(older);
         let (response, has_newer_addresses) = self.handle_hello(&hello, ours.relation(theirs));
@@ -182,12 +186,12 @@ impl<M: Message> Acceptor<M> {
             return Ok(());
         }
 
-        self.cluster_identity.meet(from, theirs.stored());
+        self.cluster_identity.record_peer(from, theirs.stored());
         if self.membership.borrow().contains(from) {
             self.connected_once.lock().insert(from);
         }
         slot.mark_request_received();
-        let _heard = self.offers.hear(from);
+        let _heard = self.offers.mark_heard(from);
 
         let event = PeerEvent::Connected { addresses: hello.addresses, has_newer_addresses };
         if self.received.send(InboundEvent { from, event }).await.is_err() {
@@ -257,7 +261,7 @@ impl<M: Message> Acceptor<M> {
 
             if let PeerMessage::IdentityStored(identity) = message {
                 stored = Some(identity);
-                self.cluster_identity.meet(from, stored);
+                self.cluster_identity.record_peer(from, stored);
             }
             if self.cluster_identity.contradicts(stored) {
                 return Ok(());
@@ -396,7 +400,10 @@ fn log_rejection(
              or restored"
         ),
         _ if ours.relation(theirs) == Relation::Strangers => {
-            tracing::warn!("rejected peer {from} at {addresses:?}: {}", mismatch(ours, theirs));
+            tracing::warn!(
+                "rejected peer {from} at {addresses:?}: {}",
+                mismatch_message(ours, theirs)
+            );
         }
         // Start scripts wait for these words of etcd.
         HelloResponse::OtherNode(_) => {

@@ -40,7 +40,7 @@ impl Joiner<'_> {
     pub(crate) async fn run(&self) -> Result<NodeIdentity, JoinError> {
         loop {
             for member in self.members {
-                let why = match self.ask(member).await {
+                let why = match self.ask_to_join(member).await {
                     Ok(JoinResponse::Member { cluster, node }) => {
                         return Ok(NodeIdentity { cluster, node });
                     }
@@ -62,7 +62,7 @@ impl Joiner<'_> {
                     Err(why) => format!("waiting for the cluster: cannot reach {member}: {why}"),
                 };
 
-                if let Some(why) = self.transport.note(member, Some(why)) {
+                if let Some(why) = self.transport.record_attempt(member, Some(why)) {
                     tracing::info!("{why}");
                 }
             }
@@ -73,7 +73,7 @@ impl Joiner<'_> {
     /// Asks each member once whether it would accept this node as another member than `earlier`.
     pub(crate) async fn is_awaited(&self, earlier: Option<NodeId>) -> bool {
         let responses =
-            FuturesUnordered::from_iter(self.members.iter().map(|member| self.ask(member)));
+            FuturesUnordered::from_iter(self.members.iter().map(|member| self.ask_to_join(member)));
         responses
             .any(async |response| match response {
                 Ok(JoinResponse::Member { node, .. }) => Some(node) != earlier,
@@ -82,7 +82,7 @@ impl Joiner<'_> {
             .await
     }
 
-    async fn ask(&self, member: &str) -> Result<JoinResponse, String> {
+    async fn ask_to_join(&self, member: &str) -> Result<JoinResponse, String> {
         let request =
             JoinRequest { protocol: self.protocol.to_owned(), address: self.address.to_owned() };
         request_join(self.transport, member, request).await

@@ -39,7 +39,7 @@ use inbound::Acceptor;
 pub(crate) use inbound::{InboundEvent, PeerEvent};
 pub(crate) use joining::{JoinError, Joiner};
 pub(crate) use message::PeerMessage;
-use offers::Offers;
+use offers::OfferedConnections;
 use outbound::{DialTarget, PeerSender, SendQueue};
 pub use transport::{PlainText, Transport};
 
@@ -83,7 +83,7 @@ pub(crate) struct Peers {
     context: PeerContext,
     protocol: &'static str,
     connections: BTreeMap<NodeId, PeerConnection>,
-    offers: Arc<Offers>,
+    offers: Arc<OfferedConnections>,
     tasks: JoinSet<()>,
 }
 
@@ -113,7 +113,7 @@ impl Peers {
         received: mpsc::Sender<InboundEvent<M>>,
     ) -> Self {
         let mut tasks = JoinSet::new();
-        let (offers, taken) = Offers::new();
+        let (offers, taken) = OfferedConnections::new();
         let acceptor = Acceptor {
             offers: Arc::clone(&offers),
             identity: context.identity,

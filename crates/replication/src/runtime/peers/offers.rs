@@ -15,20 +15,20 @@ use super::transport::Connection;
 
 /// Passes connections between the acceptor and the senders of one node.
 #[derive(Debug)]
-pub(super) struct Offers {
+pub(super) struct OfferedConnections {
     /// The sender of each peer takes the connections that this peer offers.
     senders: Mutex<BTreeMap<NodeId, mpsc::Sender<Connection>>>,
     /// The acceptor serves those that this node has offered.
-    pub(super) acceptor: mpsc::Sender<Taken>,
+    pub(super) acceptor: mpsc::Sender<OfferedConnection>,
     /// The peers that have an inbound connection. Each such connection holds a clone.
     heard: Mutex<BTreeMap<NodeId, Arc<()>>>,
 }
 
 /// An offered connection, with the peer's hello.
-pub(super) type Taken = (Connection, Vec<u8>);
+pub(super) type OfferedConnection = (Connection, Vec<u8>);
 
-impl Offers {
-    pub(super) fn new() -> (Arc<Self>, mpsc::Receiver<Taken>) {
+impl OfferedConnections {
+    pub(super) fn new() -> (Arc<Self>, mpsc::Receiver<OfferedConnection>) {
         let (acceptor, taken) = mpsc::channel(1);
         (Arc::new(Self { senders: Mutex::default(), acceptor, heard: Mutex::default() }), taken)
     }
@@ -47,7 +47,7 @@ impl Offers {
     }
 
     /// Counts the peer as able to send to this node, until the result is dropped.
-    pub(super) fn hear(&self, peer: NodeId) -> Arc<()> {
+    pub(super) fn mark_heard(&self, peer: NodeId) -> Arc<()> {
         let mut heard = self.heard.lock();
         heard.retain(|_, count| Arc::strong_count(count) > 1);
         Arc::clone(heard.entry(peer).or_default())

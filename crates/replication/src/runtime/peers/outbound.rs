@@ -18,10 +18,10 @@ use super::handshake::{
     JoinResponse, OtherProtocol,
 };
 use super::message::encode_identity;
-use super::offers::Offers;
-use super::transport::{Connection, Transport, within};
+use super::offers::OfferedConnections;
+use super::transport::{Connection, Transport, with_timeout};
 use super::{Arc, NodeIdentity};
-use crate::runtime::cluster_identity::{IdentityTracker, mismatch};
+use crate::runtime::cluster_identity::{IdentityTracker, mismatch_message};
 use crate::runtime::driver::Event;
 use crate::runtime::handle::Handle;
 use crate::runtime::members::MembershipView;
@@ -112,7 +112,7 @@ pub(super) struct PeerSender {
     pub(super) peer: NodeId,
     pub(super) protocol: &'static str,
     pub(super) transport: Arc<Transport>,
-    pub(super) offers: Arc<Offers>,
+    pub(super) offers: Arc<OfferedConnections>,
     pub(super) queue: Arc<SendQueue>,
     pub(super) dial_target: watch::Receiver<DialTarget>,
     pub(super) membership: watch::Receiver<MembershipView>,
@@ -125,7 +125,7 @@ pub(super) struct PeerSender {
 }
 
 /// A connection on which the peer has responded to a hello.
-struct Greeted {
+struct GreetedConnection {
     connection: Connection,
     /// The peer's introduction, or `None` if it has another version.
     introduction: Option<Introduction>,
@@ -154,7 +154,7 @@ impl PeerSender {
             self.queue.open();
             let end = tokio::select! {
                 end = send_frames(greeted.connection, &self.queue) => end,
-                never = self.announce(), if is_current => match never {},
+                never = self.announce_stored_identity(), if is_current => match never {},
                 never = self.offer_while_unheard(address), if is_current => match never {},
             };
 
@@ -167,7 +167,7 @@ impl PeerSender {
     }
 
     /// Returns a connection with its address, or `None` if the peer is no longer worth dialing.
-    async fn dial_until_accepted(&self) -> Option<(Greeted, String)> {
+    async fn dial_until_accepted(&self) -> Option<(GreetedConnection, String)> {
         let mut dial_target = self.dial_target.clone();
         let mut backoff = BACKOFF_MIN;
         let mut failures = 0_usize;
@@ -188,13 +188,15 @@ impl PeerSender {
             match addresses.get(turn % addresses.len().max(1)) {
                 Some(address) => match self.connect(address, None).await {
                     Ok(greeted) => {
-                        addresses.iter().for_each(|known| _ = self.transport.note(known, None));
+                        addresses
+                            .iter()
+                            .for_each(|known| _ = self.transport.record_attempt(known, None));
                         return Some((greeted, address.clone()));
                     }
                     Err(why) => {
                         failures += 1;
                         self.queue.traffic.send_failures.increment();
-                        if let Some(why) = self.transport.note(address, Some(why)) {
+                        if let Some(why) = self.transport.record_attempt(address, Some(why)) {
                             // A start script looks for this field in a JSON log.
                             let error =
                                 Some("cluster ID mismatch").filter(|start| why.starts_with(start));
@@ -216,10 +218,14 @@ impl PeerSender {
     }
 
     /// Returns a connection that both sides have accepted. It dials unless one is `offered`.
-    async fn connect(&self, address: &str, offered: Option<Connection>) -> Result<Greeted, String> {
+    async fn connect(
+        &self,
+        address: &str,
+        offered: Option<Connection>,
+    ) -> Result<GreetedConnection, String> {
         let last = self.handle.last_index();
-        let ours = self.cluster_identity.introduce(self.peer, &*self.handle.shared);
-        let mut greeted = self.greet(address, offered, last, Some(ours)).await?;
+        let ours = self.cluster_identity.introduction_for(self.peer, &*self.handle.shared);
+        let mut greeted = self.send_hello(address, offered, last, Some(ours)).await?;
         let theirs = greeted.introduction.unwrap_or(const { Introduction::of_older_version(true) });
         let relation = ours.relation(theirs);
 
@@ -227,7 +233,7 @@ impl PeerSender {
         // were added to the old one can tell it so.
         let is_alone = self.membership.borrow().is_alone_without(self.identity.node, self.peer);
         if greeted.introduction.is_none() && (relation != Relation::Strangers || is_alone) {
-            greeted = self.greet(address, None, last, None).await?;
+            greeted = self.send_hello(address, None, last, None).await?;
         }
 
         // The ID of a member that has joined is in no other cluster.
@@ -240,9 +246,9 @@ impl PeerSender {
                 Some(Event::ReportedRollback { held, last })
             }
             HelloResponse::OtherCluster(_) => None,
-            _ if relation == Relation::Strangers => return Err(mismatch(ours, theirs)),
+            _ if relation == Relation::Strangers => return Err(mismatch_message(ours, theirs)),
             HelloResponse::Accepted => {
-                self.cluster_identity.meet(self.peer, theirs.stored());
+                self.cluster_identity.record_peer(self.peer, theirs.stored());
                 return Ok(greeted);
             }
             _ => None,
@@ -253,13 +259,13 @@ impl PeerSender {
         Err(self.refusal_message(greeted.response))
     }
 
-    async fn greet(
+    async fn send_hello(
         &self,
         address: &str,
         offered: Option<Connection>,
         last: Index,
         introduction: Option<Introduction>,
-    ) -> Result<Greeted, String> {
+    ) -> Result<GreetedConnection, String> {
         let hello = Handshake::Hello(Hello {
             cluster: self.identity.cluster,
             from: self.identity.node,
@@ -273,7 +279,7 @@ impl PeerSender {
 
         let (connection, payload) = match offered {
             Some(mut connection) => {
-                let payload = within(HANDSHAKE_TIMEOUT, connection.exchange(&hello)).await?;
+                let payload = with_timeout(HANDSHAKE_TIMEOUT, connection.exchange(&hello)).await?;
                 (connection, payload)
             }
             None => self.transport.dial(address, &hello, HANDSHAKE_TIMEOUT).await?,
@@ -281,10 +287,13 @@ impl PeerSender {
 
         let decoded = HelloResponse::decode_introduced(&payload);
         let (introduction, response) = decoded.map_err(|error| not_a_peer_error(&error))?;
-        Ok(Greeted { connection, introduction, response })
+        Ok(GreetedConnection { connection, introduction, response })
     }
 
-    async fn take_offer(&self, offered: &mut mpsc::Receiver<Connection>) -> Option<Greeted> {
+    async fn take_offer(
+        &self,
+        offered: &mut mpsc::Receiver<Connection>,
+    ) -> Option<GreetedConnection> {
         loop {
             match self.connect("", Some(offered.recv().await?)).await {
                 Ok(greeted) => return Some(greeted),
@@ -308,8 +317,8 @@ impl PeerSender {
     }
 
     /// Tells the peer when this node has stored the identity, which may be after the handshake.
-    async fn announce(&self) -> Infallible {
-        let identity = self.cluster_identity.stored().await;
+    async fn announce_stored_identity(&self) -> Infallible {
+        let identity = self.cluster_identity.wait_until_stored().await;
         self.queue.push(|buffer| {
             FrameWriter::write(buffer, |payload| encode_identity(identity, &mut Writer(payload)));
         });

@@ -9,17 +9,17 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// The wait for the first look-up of a name. Each silent name server costs 5 seconds.
-const FIRST_WAIT: Duration = Duration::from_secs(20);
+const FIRST_LOOKUP_WAIT: Duration = Duration::from_secs(20);
 /// The wait for a later look-up. Its answer serves the next call if it takes longer.
-const LATER_WAIT: Duration = Duration::from_millis(250);
+const LATER_LOOKUP_WAIT: Duration = Duration::from_millis(250);
 /// The number of names that are kept, and so of look-ups that run.
 const NAMES_MAX: usize = 256;
 
 #[derive(Debug, Default)]
-pub(super) struct Resolver(Mutex<HashMap<String, watch::Sender<Name>>>);
+pub(super) struct Resolver(Mutex<HashMap<String, watch::Sender<ResolvedName>>>);
 
 #[derive(Debug, Default)]
-struct Name {
+struct ResolvedName {
     answer: Option<Result<Vec<SocketAddr>, String>>,
     is_asking: bool,
     /// The number of finished look-ups.
@@ -34,8 +34,9 @@ impl Resolver {
             return Ok(vec![address]);
         }
 
-        let mut name = self.ask(address)?;
-        let wait = if name.borrow().answer.is_some() { LATER_WAIT } else { FIRST_WAIT };
+        let mut name = self.start_lookup(address)?;
+        let wait =
+            if name.borrow().answer.is_some() { LATER_LOOKUP_WAIT } else { FIRST_LOOKUP_WAIT };
         let _ = timeout(wait, name.wait_for(|name| !name.is_asking)).await;
 
         let name = name.borrow();
@@ -46,7 +47,7 @@ impl Resolver {
     }
 
     /// Starts a look-up unless one runs. A blocking task would keep its runtime from stopping.
-    fn ask(&self, address: &str) -> Result<watch::Receiver<Name>, String> {
+    fn start_lookup(&self, address: &str) -> Result<watch::Receiver<ResolvedName>, String> {
         let mut names = self.0.lock();
         if names.len() >= NAMES_MAX {
             names.retain(|_, name| name.borrow().is_asking);
@@ -73,7 +74,7 @@ impl Resolver {
     }
 }
 
-impl Name {
+impl ResolvedName {
     fn record(&mut self, answer: std::io::Result<Vec<SocketAddr>>) {
         if answer.is_ok() || !matches!(self.answer, Some(Ok(_))) {
             self.answer = Some(answer.map_err(|error| error.to_string()));

@@ -29,7 +29,7 @@ use crate::runtime::tls::{
 /// the TCP keepalive idle time.
 const TCP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time after which the next address of a name is dialed too (RFC 8305).
-const ADDRESS_DELAY: Duration = Duration::from_millis(250);
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub struct Transport {
@@ -73,13 +73,13 @@ impl Transport {
     }
 
     /// Adds to an error's message what keeps this node from its peers.
-    pub(crate) fn explain(&self, message: &str) -> String {
+    pub(crate) fn add_diagnosis(&self, message: &str) -> String {
         let add = |text, (address, why)| format!("{text}; {address}: {why}");
         self.obstacles.lock().iter().fold(message.to_owned(), add)
     }
 
     /// Records the outcome of an attempt. Returns an obstacle that is new, and so worth a log line.
-    pub(super) fn note(&self, address: &str, obstacle: Option<String>) -> Option<String> {
+    pub(super) fn record_attempt(&self, address: &str, obstacle: Option<String>) -> Option<String> {
         const ADDRESSES_MAX: usize = 1024;
         let mut obstacles = self.obstacles.lock();
         let last = obstacles.remove(address);
@@ -101,13 +101,14 @@ impl Transport {
         let mut first_error = None;
 
         for tls in self.ways_to(address) {
-            let stream = within(limit, connect_to_any(&candidates)).await?;
+            let stream = with_timeout(limit, connect_to_any(&candidates)).await?;
             let exchange = async {
-                let mut connection = Connection::new(secure(tls, address, stream).await?);
+                let mut connection =
+                    Connection::new(start_tls_if_configured(tls, address, stream).await?);
                 let response = connection.exchange(handshake).await?;
                 Ok((connection, response))
             };
-            match within(limit, exchange).await {
+            match with_timeout(limit, exchange).await {
                 Ok(answered) => {
                     if tls.is_none() && matches!(self.plain_text, PlainText::ForHttpUrls) {
                         tracing::warn!("the connection to the peer http://{address} has no TLS");
@@ -182,7 +183,7 @@ impl Connection {
     }
 }
 
-pub(super) async fn within<T>(
+pub(super) async fn with_timeout<T>(
     limit: Duration,
     step: impl Future<Output = Result<T, String>>,
 ) -> Result<T, String> {
@@ -196,7 +197,7 @@ async fn connect_to_any(candidates: &[SocketAddr]) -> Result<TcpStream, String> 
     let mut why = "the name has no address".to_owned();
     loop {
         attempts.extend(candidates.next().map(TcpStream::connect));
-        match timeout(ADDRESS_DELAY, attempts.next()).await {
+        match timeout(NEXT_ADDRESS_DELAY, attempts.next()).await {
             Ok(Some(Ok(stream))) => return Ok(stream),
             Ok(Some(Err(error))) => why = error.to_string(),
             Ok(None) => return Err(why),
@@ -205,7 +206,7 @@ async fn connect_to_any(candidates: &[SocketAddr]) -> Result<TcpStream, String> 
     }
 }
 
-async fn secure(
+async fn start_tls_if_configured(
     tls: Option<&ReloadingTls<PeerTls>>,
     address: &str,
     stream: TcpStream,

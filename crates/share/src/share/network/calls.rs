@@ -9,31 +9,36 @@ use althing_swarm::{LANES, SILENCE_MAX};
 use crate::share::link::Link;
 
 /// Maximum number of calls of one peer. A further one displaces the oldest.
-pub(super) const CALLS_MAX: usize = 16;
+pub(super) const DIAL_BACKS_MAX: usize = 16;
 /// How long a call stays listed. Within this time, a peer of the largest swarm has read it.
-const CALL_LIFE: Duration = Duration::from_secs(30);
+const DIAL_BACK_TTL: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
-pub(super) struct Calls {
-    open: VecDeque<Call>,
+pub(super) struct DialBackRequests {
+    open: VecDeque<DialBackRequest>,
     /// The peers that have answered their last call.
     answering: VecDeque<u64>,
 }
 
-struct Call {
+struct DialBackRequest {
     peer: u64,
     number: u64,
     ends_at: Duration,
     answer: Option<Link>,
 }
 
-impl Calls {
+impl DialBackRequests {
     /// Asks `peer` for one more connection, up to one for each lane and one for a question.
-    pub(super) fn place(&mut self, peer: u64) {
+    pub(super) fn request_dial_back(&mut self, peer: u64) {
         if self.open.iter().filter(|call| call.peer == peer).count() <= LANES {
-            let ends_at = clock::now() + CALL_LIFE;
-            self.open.push_front(Call { peer, number: rand::random(), ends_at, answer: None });
-            self.open.truncate(CALLS_MAX);
+            let ends_at = clock::now() + DIAL_BACK_TTL;
+            self.open.push_front(DialBackRequest {
+                peer,
+                number: rand::random(),
+                ends_at,
+                answer: None,
+            });
+            self.open.truncate(DIAL_BACKS_MAX);
         }
     }
 
@@ -48,13 +53,13 @@ impl Calls {
     }
 
     /// Keeps `link` for less time than its other side waits for a message.
-    pub(super) fn answer(&mut self, number: u64, link: Link) {
+    pub(super) fn offer_link(&mut self, number: u64, link: Link) {
         let Some(call) = self.open.iter_mut().find(|call| call.number == number) else { return };
         call.answer = Some(link);
         call.ends_at = clock::now() + SILENCE_MAX / 2;
         self.answering.retain(|known| *known != call.peer);
         self.answering.push_front(call.peer);
-        self.answering.truncate(CALLS_MAX);
+        self.answering.truncate(DIAL_BACKS_MAX);
     }
 
     pub(super) fn take_answer(&mut self, peer: u64) -> Option<Link> {

@@ -2,20 +2,20 @@
 
 use althing_swarm::Digest;
 
-use super::calls::CALLS_MAX;
+use super::calls::DIAL_BACKS_MAX;
 use crate::share::address::ADDRESSES_MAX;
-use crate::share::tracker::{from_hex, hex, words};
+use crate::share::tracker::{from_hex, hex, split_words};
 
 /// Its payload has `card FINGERPRINT ADDRESS,... PEER:CALL,...`. It is a member of its own, because
 /// version 0.2 passes over a peer whose payload has more than one address.
-pub(super) struct Card {
+pub(super) struct PeerCard {
     pub(super) fingerprint: Digest,
     pub(super) addresses: Vec<String>,
     /// The peers that should dial this one, each with the number of the call.
     pub(super) calls: Vec<(u64, u64)>,
 }
 
-impl Card {
+impl PeerCard {
     /// Returns `None` if the card would tell nothing new.
     pub(super) fn payload(&self) -> Option<String> {
         let calls = self.calls.iter().map(|(peer, call)| format!("{peer}:{call}"));
@@ -26,7 +26,7 @@ impl Card {
     }
 
     pub(super) fn parse(payload: &[u8]) -> Option<Self> {
-        let ["card", fingerprint, addresses, calls] = words(payload)? else { return None };
+        let ["card", fingerprint, addresses, calls] = split_words(payload)? else { return None };
         let call = |text: &str| {
             let (peer, call) = text.split_once(':')?;
             peer.parse().ok().zip(call.parse().ok())
@@ -34,7 +34,7 @@ impl Card {
         Some(Self {
             fingerprint: from_hex(fingerprint)?,
             addresses: addresses.split(',').take(ADDRESSES_MAX).map(str::to_owned).collect(),
-            calls: calls.split(',').take(CALLS_MAX).filter_map(call).collect(),
+            calls: calls.split(',').take(DIAL_BACKS_MAX).filter_map(call).collect(),
         })
     }
 }

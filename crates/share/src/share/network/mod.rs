@@ -20,12 +20,12 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-use self::calls::Calls;
-use self::card::Card;
+use self::calls::DialBackRequests;
+use self::card::PeerCard;
 pub(super) use self::presence::{Admission, Presence};
 use super::Share;
 use super::address::{self, Addresses};
-use super::link::{Identity, Link};
+use super::link::{Link, TlsIdentity};
 use super::tracker::peer_id;
 
 /// How long a peer dials before it also calls. A firewall often drops packets without a word.
@@ -33,14 +33,14 @@ const DIAL_HEAD_START: Duration = Duration::from_secs(1);
 
 /// One peer's means to connect. They work while its [`Presence`] runs.
 pub(super) struct Network {
-    pub(super) identity: Identity,
+    pub(super) identity: TlsIdentity,
     /// The most promising `HOST:PORT` of this peer.
     pub(super) address: String,
     /// The payloads of the members, oldest first. Each poll of the engine notifies, also a failed
     /// one.
     pub(super) members: watch::Sender<Vec<Vec<u8>>>,
     addresses: Addresses,
-    calls: Mutex<Calls>,
+    calls: Mutex<DialBackRequests>,
     answered: Notify,
 }
 
@@ -48,7 +48,7 @@ impl Network {
     pub(super) async fn bind(share: &Share) -> Result<(Self, TcpListener), Error> {
         let (listener, addresses) = address::bind(share).await?;
         let network = Self {
-            identity: Identity::new(),
+            identity: TlsIdentity::new(),
             address: addresses.list().swap_remove(0),
             members: watch::Sender::default(),
             addresses,
@@ -82,7 +82,7 @@ impl Network {
             let lead = if is_answering { Duration::ZERO } else { DIAL_HEAD_START };
             let early = timeout(lead, &mut dial).await;
             if !matches!(early, Ok(Ok(_))) {
-                self.calls.lock().place(peer);
+                self.calls.lock().request_dial_back(peer);
             }
             let dialled = if let Ok(dialled) = early { dialled } else { dial.await };
             if dialled.is_err() && is_answering {
@@ -106,7 +106,7 @@ impl Network {
 
     fn addresses_of(&self, address: &str, fingerprint: Digest) -> Vec<String> {
         let card =
-            self.listed(Card::parse).into_iter().rfind(|card| card.fingerprint == fingerprint);
+            self.listed(PeerCard::parse).into_iter().rfind(|card| card.fingerprint == fingerprint);
         card.map_or_else(|| vec![address.to_owned()], |card| card.addresses)
     }
 

@@ -14,18 +14,18 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::Network;
-use super::card::Card;
+use super::card::PeerCard;
 use crate::share::Share;
 use crate::share::files::digest;
 use crate::share::frame::Frame;
-use crate::share::link::{Link, limited, unexpected};
-use crate::share::listing::Listing;
+use crate::share::link::{Link, unexpected_message, with_timeout};
+use crate::share::listing::GroupMembership;
 use crate::share::tracker::peer_id;
 
 /// Maximum number of connections that are being set up, in each direction.
-const GREETINGS_MAX: usize = 128;
+const CONCURRENT_HANDSHAKES_MAX: usize = 128;
 /// The pause after the listener has failed, as without file descriptors.
-const ERROR_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_ERROR_PAUSE: Duration = Duration::from_millis(100);
 /// The pause before a caller that was not reached is dialled again.
 const REDIAL_PAUSE: Duration = Duration::from_secs(2);
 
@@ -52,7 +52,7 @@ impl Presence<'_> {
     pub(in crate::share) async fn run(&self, listener: &TcpListener) -> Infallible {
         tokio::select! {
             never = self.accept(listener) => never,
-            never = self.follow() => never,
+            never = self.follow_members() => never,
             never = self.answer_calls() => never,
         }
     }
@@ -60,10 +60,11 @@ impl Presence<'_> {
     async fn accept(&self, listener: &TcpListener) -> Infallible {
         let mut greetings = FuturesUnordered::new();
         loop {
+            let has_room = greetings.len() < CONCURRENT_HANDSHAKES_MAX;
             tokio::select! {
-                accepted = listener.accept(), if greetings.len() < GREETINGS_MAX => match accepted {
-                    Ok((socket, _)) => greetings.push(limited(self.greet(socket))),
-                    Err(_) => sleep(ERROR_PAUSE).await,
+                accepted = listener.accept(), if has_room => match accepted {
+                    Ok((socket, _)) => greetings.push(with_timeout(self.handshake(socket))),
+                    Err(_) => sleep(ACCEPT_ERROR_PAUSE).await,
                 },
                 Some(greeted) = greetings.next() => if let Err(error) = greeted {
                     logging::debug!(%error, "a connection is not admitted");
@@ -72,26 +73,28 @@ impl Presence<'_> {
         }
     }
 
-    async fn greet(&self, socket: TcpStream) -> io::Result<()> {
+    async fn handshake(&self, socket: TcpStream) -> io::Result<()> {
         let mut link = self.network.identity.accept(socket).await?;
 
         let (call, hello) = match link.receive_frame().await? {
             Frame::CallBack(call) => (Some(call), link.receive_frame().await?),
             hello => (None, hello),
         };
-        let Frame::Transfer(Message::Hello(secret)) = hello else { return Err(unexpected()) };
+        let Frame::Transfer(Message::Hello(secret)) = hello else {
+            return Err(unexpected_message());
+        };
         // The time that a comparison of digests takes says nothing of the secret.
-        if !self.admits(digest(&secret)).await {
+        if !self.accepts_proof(digest(&secret)).await {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
 
         let Some(call) = call else { return self.hand_over(link).await };
-        self.network.calls.lock().answer(call, link);
+        self.network.calls.lock().offer_link(call, link);
         self.network.answered.notify_waiters();
         Ok(())
     }
 
-    async fn admits(&self, proof: Digest) -> bool {
+    async fn accepts_proof(&self, proof: Digest) -> bool {
         let Admission::ListedSecret(parse) = self.admission else {
             return proof == digest(&self.secret);
         };
@@ -101,20 +104,20 @@ impl Presence<'_> {
     }
 
     async fn hand_over(&self, link: Link) -> io::Result<()> {
-        let incoming = self.incoming.as_ref().ok_or_else(unexpected)?;
+        let incoming = self.incoming.as_ref().ok_or_else(unexpected_message)?;
         incoming.send(link).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
     /// While the engine fails, the known members stay.
-    async fn follow(&self) -> Infallible {
+    async fn follow_members(&self) -> Infallible {
         let Network { identity, members, addresses, calls, .. } = self.network;
-        let mut listing = Listing::new(self.share, self.group.clone());
+        let mut listing = GroupMembership::new(self.share, self.group.clone());
         let mut is_failing = false;
         loop {
             let calls = calls.lock().unanswered();
             let card =
-                Card { fingerprint: identity.fingerprint, addresses: addresses.list(), calls };
-            let listed = listing.set(card.payload()).await;
+                PeerCard { fingerprint: identity.fingerprint, addresses: addresses.list(), calls };
+            let listed = listing.set_payload(card.payload()).await;
             let found = self.group.members().await;
 
             let error = found.as_ref().err().or_else(|| listed.as_ref().err());
@@ -151,10 +154,10 @@ impl Presence<'_> {
             }
 
             let mut listed = BTreeSet::new();
-            for Card { fingerprint, addresses, calls } in self.network.listed(Card::parse) {
+            for PeerCard { fingerprint, addresses, calls } in self.network.listed(PeerCard::parse) {
                 for (_, call) in calls.into_iter().filter(|(peer, _)| *peer == own) {
                     listed.insert(call);
-                    if dialling.len() < GREETINGS_MAX && taken.insert(call) {
+                    if dialling.len() < CONCURRENT_HANDSHAKES_MAX && taken.insert(call) {
                         dialling.push(self.call_back(addresses.clone(), fingerprint, call));
                     }
                 }
@@ -174,7 +177,7 @@ impl Presence<'_> {
             let mut link = Link::dial(&addresses, fingerprint).await?;
             link.send_frame(&Frame::CallBack(call)).await?;
             link.send(&Message::Hello(self.secret)).await?;
-            limited(self.hand_over(link)).await
+            with_timeout(self.hand_over(link)).await
         };
 
         let Err(error) = answer.await else { return Ok(()) };

@@ -18,7 +18,7 @@ async fn each_side_proves_what_the_engine_says_of_it() {
     let check = async {
         let (other, _listener) = Network::bind(share).await.expect("a free port");
         let connect = |fingerprint, secret| other.connect(&network.address, fingerprint, secret);
-        assert!(connect(Identity::new().fingerprint, &[1; 32]).await.is_err());
+        assert!(connect(TlsIdentity::new().fingerprint, &[1; 32]).await.is_err());
         let mut refused = connect(network.identity.fingerprint, &[2; 32]).await.expect("it dials");
         assert!(refused.receive().await.is_err() && links.is_empty());
         let _admitted = connect(network.identity.fingerprint, &[1; 32]).await.expect("it dials");

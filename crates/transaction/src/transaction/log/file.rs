@@ -22,7 +22,8 @@ use async_trait::async_trait;
 use tokio::sync::oneshot;
 
 use super::{
-    BranchDatabases, DecisionLog, Unfinished, await_flush, decode_decision, encode_decision,
+    BranchDatabases, DecisionLog, UnfinishedTransactions, await_flush, decode_decision,
+    encode_decision,
 };
 use crate::transaction::id::TransactionId;
 
@@ -388,14 +389,17 @@ impl DecisionLog for FileLog {
         .await
     }
 
-    async fn unfinished(&self) -> Result<Unfinished, Error> {
+    async fn unfinished(&self) -> Result<UnfinishedTransactions, Error> {
         let (response, written) = oneshot::channel();
         let flushed = async {
             self.enqueue(Request::Flush(response)).await?;
             written.await.map_err(|_| log_failed_error())
         };
         await_flush(flushed).await?;
-        Ok(Unfinished { committed: lock(&self.unfinished).clone(), ..Unfinished::default() })
+        Ok(UnfinishedTransactions {
+            committed: lock(&self.unfinished).clone(),
+            ..UnfinishedTransactions::default()
+        })
     }
 }
 

@@ -8,7 +8,7 @@ use althing_macros::prove_send_once;
 use async_trait::async_trait;
 
 use super::writer::{BatchWriter, EntryStore, Failure, parse_entry};
-use super::{BranchDatabases, DecisionLog, Unfinished};
+use super::{BranchDatabases, DecisionLog, UnfinishedTransactions};
 use crate::transaction::id::TransactionId;
 
 /// Stores decisions as keys in a cluster, so that another coordinator can take over.
@@ -64,7 +64,7 @@ impl DecisionLog for KeyspaceLog {
         self.fenced_range.bind(name, token).await?.then_some(()).ok_or_else(taken_over_error)
     }
 
-    async fn unfinished(&self) -> Result<Unfinished, Error> {
+    async fn unfinished(&self) -> Result<UnfinishedTransactions, Error> {
         // The new coordinator deletes finished records, so a missing record proves nothing.
         let fenced = || {
             let error = Error::new(ErrorKind::Unreachable, taken_over_error().message());
@@ -73,7 +73,10 @@ impl DecisionLog for KeyspaceLog {
         self.writer.flush().await?;
         let entries = self.fenced_range.read().await?.ok_or_else(fenced)?;
         let committed = entries.iter().map(|(key, value)| parse_entry(key, value));
-        Ok(Unfinished { committed: committed.collect::<Result<_, _>>()?, ..Unfinished::default() })
+        Ok(UnfinishedTransactions {
+            committed: committed.collect::<Result<_, _>>()?,
+            ..UnfinishedTransactions::default()
+        })
     }
 }
 

@@ -21,7 +21,7 @@ use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use async_trait::async_trait;
 use tokio::time::timeout;
 
-use super::active::{ActiveTransactions, Progress};
+use super::active::{ActiveNumbers, ActiveTransactions};
 use super::id::TransactionId;
 use super::overdue::REQUEST_TIMEOUT;
 
@@ -50,7 +50,7 @@ pub(super) trait DecisionLog: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// The log cannot be read, or another coordinator has taken over. No abort may be presumed
     /// then.
-    async fn unfinished(&self) -> Result<Unfinished, Error>;
+    async fn unfinished(&self) -> Result<UnfinishedTransactions, Error>;
 
     /// Returns the token of the database that has this name.
     async fn binding(&self, name: &str) -> Result<Option<String>, Error>;
@@ -71,13 +71,13 @@ pub(super) trait DecisionLog: fmt::Debug + Send + Sync + 'static {
 
 /// What a log holds at one moment.
 #[derive(Default)]
-pub(super) struct Unfinished {
+pub(super) struct UnfinishedTransactions {
     pub(super) committed: BTreeMap<TransactionId, BranchDatabases>,
     /// The runs of other managers that can still write to the log.
-    other_runs: BTreeMap<u64, Progress>,
+    other_runs: BTreeMap<u64, ActiveNumbers>,
 }
 
-impl Unfinished {
+impl UnfinishedTransactions {
     /// Returns whether another manager may still decide the transaction, so that no abort may be
     /// presumed. The transaction must have begun before the log was read.
     pub(super) fn is_active_elsewhere(&self, id: TransactionId) -> bool {

@@ -28,13 +28,13 @@ use session::Session;
 use statements::Statements;
 
 use super::writer::{BatchWriter, EntryStore, Failure, invalid_entry_error, parse_entry};
-use super::{BranchDatabases, DecisionLog, Unfinished};
-use crate::transaction::active::{ActiveTransactions, Progress};
+use super::{BranchDatabases, DecisionLog, UnfinishedTransactions};
+use crate::transaction::active::{ActiveNumbers, ActiveTransactions};
 use crate::transaction::database::check_name;
 use crate::transaction::{Connection, Dialect, TransactionId};
 
 /// Maximum expired runs that one read deletes.
-const FENCES_MAX: usize = 100;
+const FENCED_RUNS_PER_READ_MAX: usize = 100;
 const RENEWALS_PER_LEASE: u32 = 4;
 
 /// Stores decisions as rows of the table `althing_decisions`.
@@ -76,7 +76,7 @@ impl SqlLog {
         let log_id = find_or_create(&session, &statements).await?;
 
         let databases = DatabaseSet::new(names);
-        session.run_with_retry(&statements.register(databases, names)).await?;
+        session.run_with_retry(&statements.register_databases(databases, names)).await?;
 
         let run_writer = Arc::new(RunWriter { log_id, databases, statements, session, active });
         run_writer.renew().await?;
@@ -92,10 +92,10 @@ impl SqlLog {
     }
 
     /// Returns one snapshot of the log, and the runs of other managers that have expired in it.
-    async fn read(&self) -> Result<(Unfinished, Vec<u64>), Error> {
+    async fn read(&self) -> Result<(UnfinishedTransactions, Vec<u64>), Error> {
         let RunWriter { log_id, statements, active, .. } = &*self.run_writer;
         let own_run = active.lock().run;
-        let mut unfinished = Unfinished::default();
+        let mut unfinished = UnfinishedTransactions::default();
         let mut expired = Vec::new();
         let mut is_same_log = false;
 
@@ -110,7 +110,8 @@ impl SqlLog {
                 "run" if parse_id(id)? == own_run => {}
                 "run" => {
                     let run = parse_id(id)?;
-                    let progress = Progress::parse(content).ok_or_else(|| invalid_entry_error(id));
+                    let progress =
+                        ActiveNumbers::parse(content).ok_or_else(|| invalid_entry_error(id));
                     unfinished.other_runs.insert(run, progress?);
                     expired.extend((state == "expired").then_some(run));
                 }
@@ -149,18 +150,23 @@ impl DecisionLog for SqlLog {
     }
 
     async fn bind(&self, name: &str, token: &str) -> Result<(), Error> {
-        self.reader.run_with_retry(&self.run_writer.statements.bind(name, token)).await.map(drop)
+        self.reader
+            .run_with_retry(&self.run_writer.statements.bind_database(name, token))
+            .await
+            .map(drop)
     }
 
-    async fn unfinished(&self) -> Result<Unfinished, Error> {
+    async fn unfinished(&self) -> Result<UnfinishedTransactions, Error> {
         self.writer.flush().await?;
         let (unfinished, mut expired) = self.read().await?;
         if expired.is_empty() {
             return Ok(unfinished);
         }
 
-        expired.truncate(FENCES_MAX);
-        self.reader.run_with_retry(&self.run_writer.statements.fence(&expired)).await?;
+        expired.truncate(FENCED_RUNS_PER_READ_MAX);
+        self.reader
+            .run_with_retry(&self.run_writer.statements.delete_expired_runs(&expired))
+            .await?;
         // Those runs could commit until they were fenced.
         Ok(self.read().await?.0)
     }
@@ -175,7 +181,7 @@ impl RunWriter {
     /// Renews the current run, or starts a new one if it has no row.
     async fn renew(&self) -> Result<(), Error> {
         let run = self.active.lock().run;
-        let renew = self.statements.renew(run, &self.active.lock().progress(run));
+        let renew = self.statements.renew(run, &self.active.lock().active_numbers(run));
         if !self.session.run_with_retry(&renew).await?.is_empty() {
             return Ok(());
         }
@@ -214,7 +220,11 @@ impl EntryStore for RunWriter {
     }
 
     async fn delete(&self, keys: &[String]) -> Result<(), Error> {
-        self.session.run(&self.statements.end(keys)).await.map(drop).map_err(Failure::into_error)
+        self.session
+            .run(&self.statements.delete_decisions(keys))
+            .await
+            .map(drop)
+            .map_err(Failure::into_error)
     }
 }
 
@@ -264,12 +274,13 @@ async fn check_server(session: &Session, dialect: Dialect) -> Result<(), Error> 
 
 /// Returns the ID of the log. Creates the table and the log if they are missing.
 async fn find_or_create(session: &Session, statements: &Statements) -> Result<u64, Error> {
-    let identify = statements.identify(rand::random());
+    let identify = statements.set_and_select_log_id(rand::random());
     // A user who may not create tables can still use an existing one.
     let mut rows = session.run(&identify).await;
     if matches!(rows, Err(Failure::Refused(_))) {
         // Creation fails if another manager creates the table concurrently.
-        let created = session.run(&statements.transaction(&statements.create_table())).await;
+        let created =
+            session.run(&statements.in_durable_transaction(&statements.create_table())).await;
         rows = session.run(&identify).await;
         if let (Err(Failure::Refused(error)), Err(_)) = (&rows, created) {
             return Err(error.clone().with_hint(format!(

@@ -3,7 +3,7 @@
 //! | `kind` | `id` | `content` |
 //! |---|---|---|
 //! | `log` | `id` | the ID of the log |
-//! | `run` | the run of a manager | its [`Progress`] |
+//! | `run` | the run of a manager | its [`ActiveNumbers`] |
 //! | `database` | a [`DatabaseSet`] and a name in it | that name |
 //! | `bound` | the name of a database | the token in its lasting marker |
 //! | `commit` | a transaction | the databases of its branches |
@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use super::databases::DatabaseSet;
-use crate::transaction::active::Progress;
+use crate::transaction::active::ActiveNumbers;
 use crate::transaction::dialect::POSTGRES_DURABLE_WRITE;
 
 const TABLE: &str = "althing_decisions";
@@ -43,32 +43,35 @@ impl Statements {
     }
 
     /// Gives the log this ID unless it has one, and selects its ID.
-    pub(super) fn identify(&self, log_id: u64) -> String {
+    pub(super) fn set_and_select_log_id(&self, log_id: u64) -> String {
         let insert = self.insert("log", &format!("'id', '{log_id:016x}', 0"));
-        self.transaction(&format!("{insert}; SELECT content FROM {TABLE} WHERE {}", self.is_log()))
+        self.in_durable_transaction(&format!(
+            "{insert}; SELECT content FROM {TABLE} WHERE {}",
+            self.is_log()
+        ))
     }
 
     /// Adds the names of a manager's databases.
-    pub(super) fn register(&self, set: DatabaseSet, names: &[&str]) -> String {
+    pub(super) fn register_databases(&self, set: DatabaseSet, names: &[&str]) -> String {
         let prefix = set.prefix();
         let insert = |name| self.insert("database", &format!("'{prefix}{name}', '{name}', 0"));
         let statements = [self.touch_log()].into_iter().chain(names.iter().map(insert));
-        self.transaction(&Vec::from_iter(statements).join("; "))
+        self.in_durable_transaction(&Vec::from_iter(statements).join("; "))
     }
 
-    pub(super) fn bind(&self, name: &str, token: &str) -> String {
-        self.transaction(&self.insert("bound", &format!("'{name}', '{token}', 0")))
+    pub(super) fn bind_database(&self, name: &str, token: &str) -> String {
+        self.in_durable_transaction(&self.insert("bound", &format!("'{name}', '{token}', 0")))
     }
 
     pub(super) fn find_binding(&self, name: &str) -> String {
-        self.transaction(&format!(
+        self.in_durable_transaction(&format!(
             "SELECT content FROM {TABLE} WHERE {}",
             self.is_row("bound", name)
         ))
     }
 
     pub(super) fn databases(&self, set: DatabaseSet) -> String {
-        self.transaction(&format!(
+        self.in_durable_transaction(&format!(
             "SELECT content FROM {TABLE} \
              WHERE log_name = '{}' AND kind = 'database' AND id LIKE '{}%'",
             self.name,
@@ -84,13 +87,17 @@ impl Statements {
             self.is_log()
         );
         let insert = self.insert("run", &row);
-        self.transaction(&format!("{}; {insert}; {}", self.touch_log(), self.find_run(run)))
+        self.in_durable_transaction(&format!(
+            "{}; {insert}; {}",
+            self.touch_log(),
+            self.find_run(run)
+        ))
     }
 
     /// Renews a run and selects it, unless it is fenced.
-    pub(super) fn renew(&self, run: u64, progress: &Progress) -> String {
+    pub(super) fn renew(&self, run: u64, progress: &ActiveNumbers) -> String {
         let touch = self.touch_run(run, &format!("'{progress}'"));
-        self.transaction(&format!("{touch}; {}", self.find_run(run)))
+        self.in_durable_transaction(&format!("{touch}; {}", self.find_run(run)))
     }
 
     /// Inserts decisions and selects their run, unless it is fenced.
@@ -101,39 +108,39 @@ impl Statements {
         let rows = format!("k, v, 0 FROM ({batch}) AS batch, {TABLE} AS own WHERE {is_run}");
         let lock = self.touch_run(run, "content");
         let insert = self.insert("commit", &rows);
-        self.transaction(&format!("{lock}; {insert}; {}", self.find_run(run)))
+        self.in_durable_transaction(&format!("{lock}; {insert}; {}", self.find_run(run)))
     }
 
     /// Deletes decisions.
-    pub(super) fn end(&self, keys: &[String]) -> String {
+    pub(super) fn delete_decisions(&self, keys: &[String]) -> String {
         let is_ended = self.is_row("commit", &keys.join("', '"));
-        self.transaction(&format!("DELETE FROM {TABLE} WHERE {is_ended}"))
+        self.in_durable_transaction(&format!("DELETE FROM {TABLE} WHERE {is_ended}"))
     }
 
     /// Selects all rows of the log in one snapshot.
     pub(super) fn read(&self) -> String {
-        self.transaction(&format!(
+        self.in_durable_transaction(&format!(
             "{}; SELECT kind, id, content, CASE WHEN expires_ms < {} THEN 'expired' END \
              FROM {TABLE} WHERE log_name = '{}' ORDER BY kind, id",
             self.touch_log(),
-            self.now(),
+            self.server_time_ms(),
             self.name
         ))
     }
 
     /// Deletes those of the runs that are still expired. Each has its own statement, because MySQL
     /// may scan for a list, and then waits for other rows.
-    pub(super) fn fence(&self, runs: &[u64]) -> String {
-        let now = self.now();
+    pub(super) fn delete_expired_runs(&self, runs: &[u64]) -> String {
+        let now = self.server_time_ms();
         let delete = |run: &u64| {
             format!("DELETE FROM {TABLE} WHERE {} AND expires_ms < {now}", self.is_run(*run))
         };
-        self.transaction(&Vec::from_iter(runs.iter().map(delete)).join("; "))
+        self.in_durable_transaction(&Vec::from_iter(runs.iter().map(delete)).join("; "))
     }
 
     /// Wraps statements in a durable transaction that does not depend on the server's defaults.
     /// Lock waits end before the client's timeout, so that blocked requests do not pile up.
-    pub(super) fn transaction(&self, statements: &str) -> String {
+    pub(super) fn in_durable_transaction(&self, statements: &str) -> String {
         let begin = if self.is_postgres {
             &format!("BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE; {POSTGRES_DURABLE_WRITE}")
         } else {
@@ -190,11 +197,11 @@ impl Statements {
     }
 
     fn expiry(&self) -> String {
-        format!("{} + {}", self.now(), self.lease.as_millis())
+        format!("{} + {}", self.server_time_ms(), self.lease.as_millis())
     }
 
     /// The server's time in milliseconds. The clocks of the managers need not agree.
-    const fn now(&self) -> &'static str {
+    const fn server_time_ms(&self) -> &'static str {
         if self.is_postgres {
             "(1000 * extract(epoch FROM clock_timestamp()))::bigint"
         } else {
