@@ -55,7 +55,7 @@ impl Althing {
     /// If called outside a tokio runtime.
     #[compile_once]
     pub async fn connect_with(url: EngineUrl) -> Result<Self, Error> {
-        Client::connect(url, open_engine).await.map(Self::of)
+        Client::connect(url, open_engine).await.map(Self::from_client)
     }
 
     /// Returns a `mem:` store that no other connection shares, for a test. Its leases, delays and
@@ -78,10 +78,10 @@ impl Althing {
     /// # Panics
     /// If called outside a tokio runtime.
     pub fn with_engine(engine: Arc<dyn Engine>) -> Self {
-        Self::of(Client::with_engine(engine))
+        Self::from_client(Client::with_engine(engine))
     }
 
-    fn of(client: Client) -> Self {
+    fn from_client(client: Client) -> Self {
         Self {
             client,
             #[cfg(feature = "schedules")]

@@ -30,7 +30,7 @@ pub mod work;
 
 // Shared with the command-line tool; not part of the documented API.
 #[doc(hidden)]
-pub use althing_client::observe::next_refusal_for_room;
+pub use althing_client::observe::next_store_full_error;
 #[doc(hidden)]
 pub use althing_client::term;
 #[doc(hidden)]

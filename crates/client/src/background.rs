@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 /// Spawns `work` on the runtime `home`. Falls back to the caller's runtime, if any, when `home` has
 /// shut down or does not start the work in time. A client can outlive its runtime, for example if
 /// tests share it.
-pub(crate) fn spawn(home: &Handle, work: impl Future<Output = ()> + Send + 'static) {
+pub(crate) fn spawn_with_fallback(home: &Handle, work: impl Future<Output = ()> + Send + 'static) {
     /// Maximum wait for `home` to start the work: no thread may be driving that runtime.
     const START_TIMEOUT: Duration = Duration::from_millis(250);
     let pending = Arc::new(Mutex::new(Some(work)));
@@ -54,12 +54,14 @@ mod tests {
             for here in runtimes() {
                 here.block_on(async {
                     let (sender, receiver) = oneshot::channel();
-                    spawn(&handle, async { sender.send(7).expect("the receiver is alive") });
+                    spawn_with_fallback(&handle, async {
+                        sender.send(7).expect("the receiver is alive")
+                    });
                     assert_eq!(receiver.await, Ok(7));
                 });
             }
             // Without any runtime, the work is dropped.
-            spawn(&handle, async { unreachable!("no runtime is left") });
+            spawn_with_fallback(&handle, async { unreachable!("no runtime is left") });
         }
     }
 
@@ -69,7 +71,7 @@ mod tests {
         let handle = home.handle().clone();
         here.block_on(async {
             let (sender, receiver) = oneshot::channel();
-            spawn(&handle, async { sender.send(7).expect("the receiver is alive") });
+            spawn_with_fallback(&handle, async { sender.send(7).expect("the receiver is alive") });
             assert_eq!(receiver.await, Ok(7));
         });
         drop(home);

@@ -61,7 +61,7 @@ impl Client {
     }
 
     /// Returns whether one is a clone of the other.
-    pub fn is_same(&self, other: &Self) -> bool {
+    pub fn is_same_connection(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.connection, &other.connection)
     }
 

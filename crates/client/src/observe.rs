@@ -56,28 +56,29 @@ pub(crate) fn record_renewal(is_kept: bool) {
 }
 
 /// The latest error with which a full store has refused a request of this process.
-static REFUSAL_FOR_ROOM: LazyLock<watch::Sender<Option<Error>>> = LazyLock::new(Default::default);
+static LAST_STORE_FULL_ERROR: LazyLock<watch::Sender<Option<Error>>> =
+    LazyLock::new(Default::default);
 
-/// Tells [`next_refusal_for_room`] of a failed request, if a full store is its cause.
+/// Tells [`next_store_full_error`] of a failed request, if a full store is its cause.
 pub fn record_if_full(error: &Error) {
     if error.is_full() {
-        REFUSAL_FOR_ROOM.send_replace(Some(error.clone()));
+        LAST_STORE_FULL_ERROR.send_replace(Some(error.clone()));
     }
 }
 
-/// Resolves when a full store next refuses a request that this process then repeats.
+/// Resolves when a full store next refuses a request of a consumer or a job.
 #[doc(hidden)]
-pub async fn next_refusal_for_room() -> Error {
-    let mut refusals = REFUSAL_FOR_ROOM.subscribe();
+pub async fn next_store_full_error() -> Error {
+    let mut refusals = LAST_STORE_FULL_ERROR.subscribe();
     refusals.changed().await.expect("the sender is static");
     refusals.borrow().clone().expect("each change is an error")
 }
 
 /// Counts a request in `althing_requests_failing` until it is dropped. Readiness probes read that.
 #[derive(Debug)]
-pub struct Failing(&'static str);
+pub struct FailingRequestGuard(&'static str);
 
-impl Failing {
+impl FailingRequestGuard {
     /// Raises `althing_requests_failing`, and counts the failure in
     /// `althing_request_failures_total`.
     #[doc(hidden)]
@@ -91,7 +92,7 @@ impl Failing {
     }
 }
 
-impl Drop for Failing {
+impl Drop for FailingRequestGuard {
     fn drop(&mut self) {
         #[cfg(feature = "metrics")]
         metrics::gauge!("althing_requests_failing", "what" => self.0).decrement(1);

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 /// Returns the address from which this machine reaches `target`. No packet goes there.
-pub fn own_address(target: SocketAddr) -> Option<IpAddr> {
+pub fn source_address_for(target: SocketAddr) -> Option<IpAddr> {
     let any = match target {
         SocketAddr::V4(_) => IpAddr::from(Ipv4Addr::UNSPECIFIED),
         SocketAddr::V6(_) => IpAddr::from(Ipv6Addr::UNSPECIFIED),
@@ -18,7 +18,9 @@ pub fn own_address(target: SocketAddr) -> Option<IpAddr> {
 pub fn own_addresses(any: IpAddr) -> Vec<IpAddr> {
     let interfaces = if_addrs::get_if_addrs().unwrap_or_default().into_iter();
     let mut usable = Vec::from_iter(interfaces.filter(|interface| {
-        !interface.is_loopback() && !interface.is_link_local() && covers(any, interface.ip())
+        !interface.is_loopback()
+            && !interface.is_link_local()
+            && listener_accepts(any, interface.ip())
     }));
 
     // A tunnel does not tell whether it is up, so that only decides the order.
@@ -27,6 +29,6 @@ pub fn own_addresses(any: IpAddr) -> Vec<IpAddr> {
 }
 
 /// Returns whether a socket that listens on `any` gets what is sent to `address`.
-pub const fn covers(any: IpAddr, address: IpAddr) -> bool {
+pub const fn listener_accepts(any: IpAddr, address: IpAddr) -> bool {
     any.is_ipv6() || address.is_ipv4()
 }

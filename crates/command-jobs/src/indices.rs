@@ -29,7 +29,7 @@ impl Indices {
     }
 
     /// Returns `None` if the union is too large to store.
-    pub fn with(&self, further: impl IntoIterator<Item = u64>) -> Option<Self> {
+    pub fn try_union(&self, further: impl IntoIterator<Item = u64>) -> Option<Self> {
         let all = BTreeSet::from_iter(self.0.iter().cloned().flatten().chain(further));
         let mut ranges: Vec<Range<u64>> = Vec::new();
         for index in all {
@@ -67,10 +67,11 @@ impl From<Indices> for Vec<[u64; 2]> {
 
 #[test]
 fn the_stored_form_never_changes() {
-    let indices = Indices::default().with([7, 2]).and_then(|it| it.with([3, 7])).expect("small");
+    let indices =
+        Indices::default().try_union([7, 2]).and_then(|it| it.try_union([3, 7])).expect("small");
     assert_eq!(serde_json::json!(indices).to_string(), "[[2,2],[3,1]]");
 
     let read: Indices = serde_json::from_str("[[2,2],[3,1]]").expect("valid");
     assert_eq!(Vec::from_iter((0..9).filter(|it| read.contains(*it))), [2, 3, 7]);
-    assert_eq!(read.with((0..).step_by(2).take(RANGES_MAX + 9)), None);
+    assert_eq!(read.try_union((0..).step_by(2).take(RANGES_MAX + 9)), None);
 }

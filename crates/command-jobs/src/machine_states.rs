@@ -93,7 +93,7 @@ impl MachineStates {
 
     /// Resolves when each host has answered or failed, or after `patience`. One that answers has
     /// ended the commands that an earlier run could not reach, and no other may repeat them before.
-    pub async fn first_answers(&self, patience: Duration) {
+    pub async fn wait_for_first_answers(&self, patience: Duration) {
         let is_starting =
             || self.states.lock().values().any(|state| matches!(state, State::Starting));
         let answers = async {
@@ -113,7 +113,7 @@ impl MachineStates {
     }
 
     /// Counts a link until the result is dropped.
-    pub(crate) fn count_link<'a>(&'a self, name: &'a str) -> impl Sized + 'a {
+    pub(crate) fn register_link<'a>(&'a self, name: &'a str) -> impl Sized + 'a {
         self.states.lock().entry(name.to_owned()).and_modify(|state| *state = State::Working);
         *self.links.lock().entry(name.to_owned()).or_default() += 1;
         scopeguard::guard(name, |name| {

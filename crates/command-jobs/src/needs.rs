@@ -50,7 +50,7 @@ pub fn named_files(description: &Description) -> Vec<Text> {
     for word in &description.command {
         paths.insert(&word.0[..]);
         for (number, part) in word.0.split(|byte| *byte == b'>').enumerate() {
-            paths.extend(words(part).skip(usize::from(number > 0)));
+            paths.extend(name_and_path_tokens(part).skip(usize::from(number > 0)));
         }
     }
 
@@ -101,7 +101,7 @@ pub fn exported_function(name: &[u8]) -> Option<(String, Text)> {
 pub fn add_functions(description: &mut Description) {
     let mut unread = shell_code_of(description);
     while let Some(text) = unread.pop() {
-        for (variable, body) in words(&text).filter_map(exported_function) {
+        for (variable, body) in name_and_path_tokens(&text).filter_map(exported_function) {
             if description.environment.insert(variable, body.clone()).is_none() {
                 unread.push(body.0);
             }
@@ -116,11 +116,13 @@ pub fn programs(description: &Description) -> Vec<String> {
 
     let is_other = |name: &[u8]| is_builtin(name) || exported_function(name).is_some();
     let first = texts[0].split(u8::is_ascii_whitespace).next().filter(|first| {
-        description.template().is_one_script() && words(first).next() == Some(first)
+        description.template().is_one_script() && name_and_path_tokens(first).next() == Some(first)
     });
 
-    let found =
-        texts.iter().flat_map(|text| words(text)).filter(|word| find_own_program(word).is_some());
+    let found = texts
+        .iter()
+        .flat_map(|text| name_and_path_tokens(text))
+        .filter(|word| find_own_program(word).is_some());
     let names: BTreeSet<_> =
         first.into_iter().chain(found).filter(|name| !is_other(name)).collect();
     names
@@ -134,7 +136,9 @@ pub fn programs(description: &Description) -> Vec<String> {
 pub fn variable_of_parallel(description: &Description) -> Option<&'static str> {
     let texts = shell_code_of(description);
     let is_named = |name: &&str| {
-        texts.iter().any(|text| words(text).any(|word| word.starts_with(name.as_bytes())))
+        texts
+            .iter()
+            .any(|text| name_and_path_tokens(text).any(|word| word.starts_with(name.as_bytes())))
     };
     ["PARALLEL_PID", "PARALLEL_TMP", "PARALLEL_SSHHOST", "PARALLEL_SSHLOGIN"]
         .into_iter()
@@ -209,7 +213,7 @@ fn shell_code_of(description: &Description) -> Vec<Vec<u8>> {
         .collect()
 }
 
-fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn name_and_path_tokens(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let is_inside = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-+./:".contains(byte);
     text.split(move |byte| !is_inside(byte)).filter(|word| !word.is_empty())
 }

@@ -14,7 +14,7 @@ use crate::stored::{CommandJob, Stream, Text};
 
 /// How many 1,024ths of a result standard output and standard error may take inline. Both still fit
 /// as base64.
-const INLINE_SHARES: [u64; 2] = [700, 32];
+const INLINE_FRACTIONS_OF_1024: [u64; 2] = [700, 32];
 /// The room that a cut standard error leaves for the mark and for its end.
 const TRUNCATION_RESERVE_BYTES: u64 = 64 << 10;
 
@@ -83,7 +83,11 @@ impl OutputRecording {
     }
 
     /// Adds to the stream with this number what the recording of another machine has kept.
-    pub(crate) fn add_kept(&self, stream: usize, bytes: &[u8]) -> Result<(), RecordingError> {
+    pub(crate) fn add_remote_output(
+        &self,
+        stream: usize,
+        bytes: &[u8],
+    ) -> Result<(), RecordingError> {
         match stream {
             0 => self.add_stdout(bytes),
             _ if self.stderr.size() < self.limits.attachment_bytes => {
@@ -129,7 +133,7 @@ impl OutputRecording {
             let size = spool.size();
             streams[number] = if diverts(number, &spool) {
                 Stream::Passed { passed_bytes: size }
-            } else if size > room * INLINE_SHARES[number] / 1024 {
+            } else if size > room * INLINE_FRACTIONS_OF_1024[number] / 1024 {
                 Stream::Attached(job.attach(content, size).await.map_err(io::Error::other)?)
             } else {
                 let mut bytes = Vec::with_capacity(size as usize);

@@ -30,7 +30,7 @@ impl ScratchFolder {
             }
         }
 
-        let path = private_folder(parent, &prefix)?;
+        let path = create_private_folder(parent, &prefix)?;
         // The lock file gets its name only once it is locked, or another process could take the
         // folder for abandoned.
         let lock = tempfile::NamedTempFile::new_in(&path)?;
@@ -47,7 +47,7 @@ impl Drop for ScratchFolder {
 }
 
 /// Creates a folder with a new name, which only this user can enter.
-pub(crate) fn private_folder(parent: &Path, prefix: &str) -> io::Result<PathBuf> {
+pub(crate) fn create_private_folder(parent: &Path, prefix: &str) -> io::Result<PathBuf> {
     fs::create_dir_all(parent)?;
     let mut builder = tempfile::Builder::new();
     Ok(builder.prefix(prefix).permissions(Permissions::from_mode(0o700)).tempdir_in(parent)?.keep())
@@ -92,7 +92,7 @@ fn is_own_folder(found: &fs::Metadata) -> bool {
 }
 
 /// Returns the free bytes of the disk of `folder`.
-pub fn room_of(folder: &Path) -> Option<u64> {
+pub fn free_bytes(folder: &Path) -> Option<u64> {
     let disk = rustix::fs::statvfs(folder).ok()?;
     // Some disks report no size.
     (disk.f_blocks > 0).then(|| disk.f_bavail.saturating_mul(disk.f_frsize))
@@ -101,13 +101,13 @@ pub fn room_of(folder: &Path) -> Option<u64> {
 /// Returns how much of `TMPDIR` waiting blocks may take, and how much waiting output may.
 pub(crate) fn waiting_bytes_max() -> u64 {
     static BYTES: LazyLock<u64> = LazyLock::new(|| {
-        let quarter = room_of(&std::env::temp_dir()).map(|room| room / 4);
+        let quarter = free_bytes(&std::env::temp_dir()).map(|room| room / 4);
         quarter.unwrap_or(u64::MAX).clamp(1, WAITING_BYTES_MAX)
     });
     *BYTES
 }
 
-pub(crate) fn is_full(error: &io::Error) -> bool {
+pub(crate) fn is_disk_full_error(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 

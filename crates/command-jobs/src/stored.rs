@@ -244,7 +244,7 @@ impl Description {
     }
 
     /// Returns whether a task may do something else under another number.
-    pub fn uses_numbers(&self) -> bool {
+    pub fn uses_sequence_numbers(&self) -> bool {
         let paths =
             self.files.iter().flat_map(|files| files.transfers.iter().chain(&files.returns));
         let mut texts = self.command.iter().chain(self.environment.values()).chain(paths);
@@ -296,7 +296,7 @@ impl Output {
         matches!(self.stdout, Stream::Passed { passed_bytes: 0 })
     }
 
-    pub(crate) fn has_passed_stream(&self) -> bool {
+    pub(crate) fn has_unstored_stream(&self) -> bool {
         [&self.stdout, &self.stderr].iter().any(|stream| matches!(stream, Stream::Passed { .. }))
     }
 }

@@ -108,7 +108,9 @@ impl Job {
     /// Drops the unfinished calls, and returns the index of the next task.
     fn reopen(&self, py: Python<'_>) -> PyResult<Call> {
         let job = self.job();
-        self.connection.get().cancellable(py, async move |althing| job(&althing).reopen().await)
+        self.connection
+            .get()
+            .cancellable(py, async move |althing| job(&althing).reopen_without_unfinished().await)
     }
 
     /// Streams the key and the output of each call that has succeeded so far.

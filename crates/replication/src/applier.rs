@@ -11,7 +11,7 @@ use althing_state_machine::{Record, Refusal, Roster};
 use althing_storage::{RealDisk, SnapshotStore};
 use tokio::sync::oneshot;
 
-use crate::host::{MachineHost, SharedState, roster_of_new};
+use crate::host::{MachineHost, SharedState, roster_of_unshared_state};
 use crate::runtime::{
     Application, Context, Frozen, Host, NodeError, Progress, ProposedCommand, Responder, Standing,
     Verdict,
@@ -24,12 +24,12 @@ use crate::{Error, ErrorKind, StateMachine};
 const STACK_BYTES: usize = 8 << 20;
 
 /// The result of applying a record. It is `None` for a record that is not a command.
-pub(crate) type Outcome<M> = Option<Result<<M as StateMachine>::Output, Refusal>>;
+pub(crate) type ApplyOutcome<M> = Option<Result<<M as StateMachine>::Output, Refusal>>;
 
 pub(crate) struct Proposal<M: StateMachine> {
     pub(crate) id: ProposalId,
     pub(crate) payload: Arc<[u8]>,
-    pub(crate) respond: Responder<Outcome<M>>,
+    pub(crate) respond: Responder<ApplyOutcome<M>>,
 }
 
 pub(crate) struct Applier<M: StateMachine> {
@@ -43,7 +43,7 @@ pub(crate) struct Applier<M: StateMachine> {
 }
 
 /// Each entry has its local proposer, if there is one.
-type Entries<M> = Vec<(Entry, Option<Responder<Outcome<M>>>)>;
+type Entries<M> = Vec<(Entry, Option<Responder<ApplyOutcome<M>>>)>;
 type FinishedBatch<M> = (Entries<M>, Arc<Roster>);
 
 struct Batch<M: StateMachine> {
@@ -114,7 +114,7 @@ impl<M: StateMachine> Batch<M> {
 impl<M: StateMachine> Application for Applier<M> {
     type State = SharedState<M>;
     type Request = Proposal<M>;
-    type Output = Outcome<M>;
+    type Output = ApplyOutcome<M>;
     /// `None` after a fault, which the host has.
     type Finished = Option<FinishedBatch<M>>;
 
@@ -127,14 +127,14 @@ impl<M: StateMachine> Application for Applier<M> {
     }
 
     fn has_started_members(state: &Self::State) -> bool {
-        !roster_of_new(state).names().is_empty()
+        !roster_of_unshared_state(state).names().is_empty()
     }
 
     fn apply<'a>(
         &mut self,
         _: Time,
         entries: impl Iterator<Item = &'a Entry>,
-        progress: &mut Progress<Outcome<M>>,
+        progress: &mut Progress<ApplyOutcome<M>>,
     ) -> Result<(), NodeError> {
         let with_proposer = |entry: &Entry| {
             let proposed = command_of(entry);
@@ -165,7 +165,7 @@ impl<M: StateMachine> Application for Applier<M> {
         &mut self,
         now: Time,
         finished: Self::Finished,
-        progress: &mut Progress<Outcome<M>>,
+        progress: &mut Progress<ApplyOutcome<M>>,
     ) -> Result<(), NodeError> {
         let (entries, roster) = finished.ok_or(NodeError::Panicked)?;
         entries.iter().for_each(|(entry, _)| progress.record(now, entry));
@@ -183,7 +183,7 @@ impl<M: StateMachine> Application for Applier<M> {
     }
 
     fn install(&mut self, state: Self::State) -> Self::State {
-        let roster = roster_of_new(&state);
+        let roster = roster_of_unshared_state(&state);
         let replaced = std::mem::replace(&mut *self.host.state.lock(), state);
         self.publish_roster(roster);
         replaced
@@ -196,7 +196,7 @@ impl<M: StateMachine> Application for Applier<M> {
     fn on_request(
         &mut self,
         proposal: Proposal<M>,
-        context: Context<'_, impl Replica, Outcome<M>>,
+        context: Context<'_, impl Replica, ApplyOutcome<M>>,
     ) {
         context.proposals.park(context.now, proposal.id, proposal.payload, proposal.respond);
     }
@@ -209,7 +209,11 @@ impl<M: StateMachine> Application for Applier<M> {
         }
     }
 
-    fn on_snapshot_sent(&mut self, to: NodeId, mut context: Context<'_, impl Replica, Outcome<M>>) {
+    fn on_snapshot_sent(
+        &mut self,
+        to: NodeId,
+        mut context: Context<'_, impl Replica, ApplyOutcome<M>>,
+    ) {
         if !self.standing(to).is_copy {
             context.propose(|bytes| Record::Copied(to).encode(bytes));
         }
@@ -226,7 +230,7 @@ impl<M: StateMachine> Application for Applier<M> {
 
     /// Proposes an entry for the comparison to follow, so that the last commands before a quiet
     /// time are checked too.
-    fn on_comparison_started(&mut self, mut context: Context<'_, impl Replica, Outcome<M>>) {
+    fn on_comparison_started(&mut self, mut context: Context<'_, impl Replica, ApplyOutcome<M>>) {
         if self.needs_comparison {
             let empty = Record::Verdict { index: Index::ZERO, members: Vec::new() };
             context.propose(|bytes| empty.encode(bytes));
@@ -237,7 +241,7 @@ impl<M: StateMachine> Application for Applier<M> {
     fn on_compared(
         &mut self,
         Verdict { index, agreeing, mismatched }: Verdict,
-        mut context: Context<'_, impl Replica, Outcome<M>>,
+        mut context: Context<'_, impl Replica, ApplyOutcome<M>>,
     ) {
         for name in mismatched.iter().map(|node| self.name_of(*node)) {
             tracing::error!("the state of member {name} has diverged by log entry {index}");

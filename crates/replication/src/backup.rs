@@ -55,7 +55,7 @@ impl<M: StateMachine> Replicated<M> {
         file: impl AsRef<Path>,
     ) -> Result<(u64, u64), Error> {
         let folder = folder.as_ref();
-        let (state, last) = replay::<M>(folder)
+        let (state, last) = replay_stopped_node::<M>(folder)
             .map_err(|why| Error::input(format!("cannot back up {}: {why}", folder.display())))?;
         let state = Arc::new(RwLock::new(state)).try_read_owned().expect("nobody else has it");
         write_backup(state, file.as_ref()).map(|()| (last.ballot.round, last.index.0))
@@ -81,7 +81,7 @@ impl<M: StateMachine> Replicated<M> {
     }
 }
 
-fn replay<M: StateMachine>(folder: &Path) -> Result<(State<M>, LogId), String> {
+fn replay_stopped_node<M: StateMachine>(folder: &Path) -> Result<(State<M>, LogId), String> {
     let opened = open_stopped(folder).map_err(|error| error.to_string())?;
     let opened = opened.ok_or("it is not the folder of a node")?;
     let loaded = opened.snapshot.map(|id| snapshots::restore::<M>(&opened.snapshots, id));
@@ -105,12 +105,15 @@ fn write_backup<M: StateMachine>(
     state: OwnedRwLockReadGuard<State<M>>,
     path: &Path,
 ) -> Result<(), Error> {
-    write(state, path).map_err(|error| {
+    write_backup_atomically(state, path).map_err(|error| {
         Error::new(ErrorKind::Storage, format!("cannot write {}: {error}", path.display()))
     })
 }
 
-fn write<M: StateMachine>(state: OwnedRwLockReadGuard<State<M>>, path: &Path) -> io::Result<()> {
+fn write_backup_atomically<M: StateMachine>(
+    state: OwnedRwLockReadGuard<State<M>>,
+    path: &Path,
+) -> io::Result<()> {
     let path = absolute(path)?;
     let folder = path.parent().unwrap_or(&path);
     let file = NamedTempFile::new_in(folder)?;

@@ -176,7 +176,7 @@ impl Config {
 
         let mut settings = given.clone();
         if settings.load_initial().map_err(Error::of_node)? {
-            return with_addresses_of(&given, settings);
+            return reconcile_with_recorded(&given, settings);
         }
 
         if self.joins {
@@ -210,7 +210,7 @@ fn parse_member(text: &str) -> Result<MemberAddress, Error> {
     Ok(MemberAddress { name: name.to_owned(), peer: peer.to_owned() })
 }
 
-fn with_addresses_of(given: &Settings, mut recorded: Settings) -> Result<Settings, Error> {
+fn reconcile_with_recorded(given: &Settings, mut recorded: Settings) -> Result<Settings, Error> {
     let Settings { name, consensus, data, cluster_token, .. } = &recorded;
     let folder = data.display();
     if *cluster_token != given.cluster_token {

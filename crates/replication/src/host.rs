@@ -50,7 +50,7 @@ impl<M> MachineHost<M> {
     pub(crate) fn new(replica: ReplicaState, state: SharedState<M>) -> Self {
         Self {
             replica,
-            roster: Mutex::new(roster_of_new(&state)),
+            roster: Mutex::new(roster_of_unshared_state(&state)),
             state: Mutex::new(state),
             fault: OnceLock::new(),
             size_bytes: AtomicU64::new(0),
@@ -65,7 +65,7 @@ impl<M> MachineHost<M> {
         self.replica.membership().committed.members().map(|(node, _)| node).collect()
     }
 
-    pub(crate) fn diverged_by(&self, node: NodeId) -> Option<u64> {
+    pub(crate) fn divergence_index(&self, node: NodeId) -> Option<u64> {
         self.roster.lock().diverged_by(node)
     }
 
@@ -103,6 +103,6 @@ impl<M> fmt::Debug for MachineHost<M> {
 }
 
 /// Returns the roster of a state that no other thread has yet.
-pub(crate) fn roster_of_new<M>(state: &SharedState<M>) -> Arc<Roster> {
+pub(crate) fn roster_of_unshared_state<M>(state: &SharedState<M>) -> Arc<Roster> {
     state.try_read().expect("nobody else has it yet").roster.clone()
 }

@@ -76,7 +76,7 @@ impl<M: StateMachine> Replicated<M> {
     /// # Errors
     /// No majority responds.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
-        self.catch_up().await.map(|()| self.known_members())
+        self.linearizable_barrier().await.map(|()| self.known_members())
     }
 
     /// Admits the node at `HOST:PORT`, which opens with [`Config::join`](crate::Config::join).
@@ -96,7 +96,7 @@ impl<M: StateMachine> Replicated<M> {
 
         let peer_urls = vec![self.node.settings.peer_url(address)];
         let member = NewMember { peer_urls, is_learner: false, is_witness: false };
-        self.explain_change_outcome(self.node.handle.add_member(member).await.map(drop)).await
+        self.map_change_error(self.node.handle.add_member(member).await.map(drop)).await
     }
 
     /// Removes the member with this name or address for good. Its node stops.
@@ -105,7 +105,7 @@ impl<M: StateMachine> Replicated<M> {
     /// There is no such member, or no majority of the remaining ones responds.
     pub async fn remove_member(&self, member: &str) -> Result<(), Error> {
         let id = self.find_member_id(member).await?;
-        self.explain_change_outcome(self.node.handle.remove_member(id).await).await
+        self.map_change_error(self.node.handle.remove_member(id).await).await
     }
 
     /// Hands the leadership from this node to the member with this name or address.
@@ -114,7 +114,7 @@ impl<M: StateMachine> Replicated<M> {
     /// This node does not lead, or that member does not take over.
     pub async fn transfer_leadership(&self, member: &str) -> Result<(), Error> {
         let id = self.find_member_id(member).await?;
-        self.explain_change_outcome(self.node.handle.transfer_leadership(id).await).await
+        self.map_change_error(self.node.handle.transfer_leadership(id).await).await
     }
 
     /// Declares that this node's state is right, although it counts as diverged. The other members
@@ -132,14 +132,16 @@ impl<M: StateMachine> Replicated<M> {
             members.iter().map(|member| (member.id, member.id != self.node.handle.node)).collect();
         let index = self.node.handle.applied();
         match self.node.propose(&Record::Verdict { index, members }).await {
-            Ok(_) => self.catch_up().await,
+            Ok(_) => self.linearizable_barrier().await,
             Err(error) => Err(self.explain_request_error(error).await),
         }
     }
 
     /// Fails if this node's state has diverged.
     pub(crate) fn check_not_diverged(&self) -> Result<(), Error> {
-        let Some(index) = self.node.host.diverged_by(self.node.handle.node) else { return Ok(()) };
+        let Some(index) = self.node.host.divergence_index(self.node.handle.node) else {
+            return Ok(());
+        };
 
         let names = self.member_names_where(|member| member.diverged_by.is_some());
         let message = format!(
@@ -158,7 +160,7 @@ impl<M: StateMachine> Replicated<M> {
             return Ok(());
         }
 
-        self.catch_up().await?;
+        self.linearizable_barrier().await?;
         let names = self.member_names_where(|member| member.version < Some(needed));
         if names.is_empty() {
             return Ok(());
@@ -179,7 +181,7 @@ impl<M: StateMachine> Replicated<M> {
             name: if info.name.is_empty() { info.addresses().concat() } else { info.name },
             is_voter: !committed.is_learner(id),
             version: self.node.host.version_of(id),
-            diverged_by: self.node.host.diverged_by(id),
+            diverged_by: self.node.host.divergence_index(id),
             id,
         };
 
@@ -198,7 +200,7 @@ impl<M: StateMachine> Replicated<M> {
         }
     }
 
-    async fn explain_change_outcome(
+    async fn map_change_error(
         &self,
         outcome: Result<(), ChangeOrTransferError>,
     ) -> Result<(), Error> {

@@ -10,7 +10,7 @@ use althing_storage::RealDisk;
 use tokio::sync::{SetOnce, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::applier::{Applier, Outcome, Proposal};
+use crate::applier::{Applier, ApplyOutcome, Proposal};
 use crate::host::MachineHost;
 use crate::runtime::recovery::{RecoveredNode, recover_identity};
 use crate::runtime::{
@@ -70,7 +70,7 @@ async fn run<M: StateMachine>(
     ready: oneshot::Sender<Arc<Node<M>>>,
 ) -> Result<(), Error> {
     let (node, runtime) = tokio::select! {
-        recovered = recover(config) => recovered?,
+        recovered = open_node(config) => recovered?,
         _ = stop.changed() => return Ok(()),
     };
 
@@ -80,7 +80,7 @@ async fn run<M: StateMachine>(
         node.handle.replayed(committed).await;
         // The caller may have stopped waiting.
         let _ = ready.send(node.clone());
-        node.record_start().await;
+        node.propose_started_record().await;
         node.resign_while_diverged().await;
     });
 
@@ -92,7 +92,7 @@ async fn run<M: StateMachine>(
         .inspect_err(|error| tracing::error!("the node has stopped: {error}"))
 }
 
-async fn recover<M: StateMachine>(
+async fn open_node<M: StateMachine>(
     config: Config,
 ) -> Result<(Arc<Node<M>>, Runtime<Applier<M>>), Error> {
     let settings = config.validated_settings()?;
@@ -115,7 +115,7 @@ async fn recover<M: StateMachine>(
             let asked = timeout(config.open_timeout, ask_peers(&settings, &transport, &sockets));
             let late = |_| {
                 let message =
-                    transport.add_diagnosis("the other members have not admitted this node");
+                    transport.append_peer_errors("the other members have not admitted this node");
                 Error::new(ErrorKind::Unavailable, message)
             };
             asked.await.map_err(late)?.map_err(Error::of_node)?
@@ -150,7 +150,10 @@ async fn recover<M: StateMachine>(
 }
 
 impl<M: StateMachine> Node<M> {
-    pub(crate) async fn propose(&self, record: &Record<'_>) -> Result<Outcome<M>, RequestError> {
+    pub(crate) async fn propose(
+        &self,
+        record: &Record<'_>,
+    ) -> Result<ApplyOutcome<M>, RequestError> {
         let start = Instant::now();
         loop {
             let id = self.handle.next_proposal_id();
@@ -166,7 +169,7 @@ impl<M: StateMachine> Node<M> {
         }
     }
 
-    async fn record_start(&self) {
+    async fn propose_started_record(&self) {
         let name = self.settings.name.clone();
         let record = Record::Started { node: self.handle.node, name, version: M::VERSION };
         while self.propose(&record).await.is_err() {
@@ -177,7 +180,7 @@ impl<M: StateMachine> Node<M> {
     /// Hands the leadership over while this node has diverged. It sends no snapshots then, which
     /// others may need.
     async fn resign_while_diverged(&self) {
-        let is_undiverged = |node| self.host.diverged_by(node).is_none();
+        let is_undiverged = |node| self.host.divergence_index(node).is_none();
         loop {
             sleep(5 * self.settings.election_timeout).await;
 

@@ -65,7 +65,7 @@ impl<M: StateMachine> Replicated<M> {
     /// # Errors
     /// No majority responds, or this node has diverged or stopped.
     pub async fn read<T>(&self, read: impl FnOnce(&M) -> T) -> Result<T, Error> {
-        self.catch_up().await?;
+        self.linearizable_barrier().await?;
         self.read_local(read).await
     }
 
@@ -108,7 +108,7 @@ impl<M: StateMachine> Replicated<M> {
         self.stopped().await
     }
 
-    pub(crate) async fn catch_up(&self) -> Result<(), Error> {
+    pub(crate) async fn linearizable_barrier(&self) -> Result<(), Error> {
         match self.node.handle.linearizable_barrier().await {
             Ok(()) => Ok(()),
             Err(RequestError::TimedOut) => {
@@ -124,10 +124,10 @@ impl<M: StateMachine> Replicated<M> {
             RequestError::Stopped => cause_of_stop(&self.ended).await,
             RequestError::TimedOut => {
                 let message = "the change was not confirmed in time, and may still be applied";
-                Error::new(ErrorKind::Unknown, transport.add_diagnosis(message))
+                Error::new(ErrorKind::Unknown, transport.append_peer_errors(message))
             }
             error => {
-                Error::new(ErrorKind::Unavailable, transport.add_diagnosis(&error.to_string()))
+                Error::new(ErrorKind::Unavailable, transport.append_peer_errors(&error.to_string()))
             }
         }
     }

@@ -26,8 +26,11 @@ pub(crate) fn restore<M: StateMachine>(
     id: LogId,
 ) -> Result<State<M>, String> {
     let reader = store.read(id).map_err(|error| error.to_string())?;
-    State::load(&mut BufReader::new(Blocks { reader: Some(reader), block: VecDeque::new() }))
-        .map_err(|error| format!("this version cannot load snapshot {id}: {error}"))
+    State::load(&mut BufReader::new(SnapshotBlockReader {
+        reader: Some(reader),
+        block: VecDeque::new(),
+    }))
+    .map_err(|error| format!("this version cannot load snapshot {id}: {error}"))
 }
 
 impl<M: StateMachine> Frozen for FrozenMachine<M> {
@@ -87,13 +90,13 @@ impl Write for SinkWriter<'_> {
     }
 }
 
-struct Blocks {
+struct SnapshotBlockReader {
     /// `None` at the end.
     reader: Option<SnapshotReader<RealFile>>,
     block: VecDeque<u8>,
 }
 
-impl Read for Blocks {
+impl Read for SnapshotBlockReader {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         while let Some(reader) = self.reader.as_mut().filter(|_| self.block.is_empty()) {
             match reader.next_block().map_err(io::Error::other)? {

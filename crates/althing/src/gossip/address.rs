@@ -14,8 +14,8 @@ use super::link::{Link, Request};
 use crate::{Error, ErrorKind};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-const LOOKUP_PAUSE: Duration = Duration::from_secs(1);
-const OWN_CALL_TIMEOUT: Duration = Duration::from_secs(1);
+const SEED_LOOKUP_RETRY_DELAY: Duration = Duration::from_secs(1);
+const SELF_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of addresses of seeds in use at a time.
 const SEEDS_MAX: usize = 16;
 /// How many free TCP ports are tried. The same port can be taken for UDP.
@@ -43,9 +43,9 @@ pub(super) async fn bind(
     seeds: &[String],
     has_key: bool,
 ) -> Result<Sockets, Error> {
-    seeds.iter().try_for_each(|seed| require_port(seed))?;
+    seeds.iter().try_for_each(|seed| require_host_and_port(seed))?;
     let wanted = first_address(listen).await?;
-    let (remote_seeds, _) = remote_addresses(seeds).await;
+    let (remote_seeds, _) = resolve_remote_seeds(seeds).await;
     let mut address = match advertise {
         Some(text) => first_address(text).await?,
         None => wanted,
@@ -63,7 +63,7 @@ pub(super) async fn bind(
     }
 
     if address.ip().is_unspecified() {
-        address.set_ip(own_address(wanted, seeds).await.ok_or_else(|| {
+        address.set_ip(discover_own_ip(wanted, seeds).await.ok_or_else(|| {
             input_error(format!("other nodes cannot connect to {address}")).with_hint(
                 "no seed beyond loopback shows its address; listen on it, or advertise it",
             )
@@ -74,7 +74,7 @@ pub(super) async fn bind(
             .with_hint("listen on this machine's address, or on 0.0.0.0"));
     }
 
-    open(wanted, address).await.map_err(|error| {
+    open_sockets(wanted, address).await.map_err(|error| {
         input_error(format!("cannot listen on {wanted}"))
             .with_source(error)
             .with_hint("choose an address of this machine, and a port that is free for TCP and UDP")
@@ -83,13 +83,13 @@ pub(super) async fn bind(
 
 /// Returns the address by which this machine reaches a seed, or else its only one. A node keeps its
 /// address for life, so among several it waits for a seed's name or route, and does not guess.
-async fn own_address(listen: SocketAddr, seeds: &[String]) -> Option<IpAddr> {
+async fn discover_own_ip(listen: SocketAddr, seeds: &[String]) -> Option<IpAddr> {
     let mut has_warned = false;
     loop {
-        let (mut remote, is_name_missing) = remote_addresses(seeds).await;
+        let (mut remote, is_name_missing) = resolve_remote_seeds(seeds).await;
         let is_remote = !remote.is_empty();
-        remote.retain(|seed| route::covers(listen.ip(), seed.ip()));
-        if let Some(own) = remote.iter().copied().find_map(route::own_address) {
+        remote.retain(|seed| route::listener_accepts(listen.ip(), seed.ip()));
+        if let Some(own) = remote.iter().copied().find_map(route::source_address_for) {
             return Some(own);
         }
 
@@ -107,19 +107,19 @@ async fn own_address(listen: SocketAddr, seeds: &[String]) -> Option<IpAddr> {
                 seeds.join(", ")
             );
         }
-        sleep(LOOKUP_PAUSE).await;
+        sleep(SEED_LOOKUP_RETRY_DELAY).await;
     }
 }
 
 /// Returns the addresses of `seeds` beyond loopback, and whether a name has none at all.
-async fn remote_addresses(seeds: &[String]) -> (Vec<SocketAddr>, bool) {
+async fn resolve_remote_seeds(seeds: &[String]) -> (Vec<SocketAddr>, bool) {
     let results = join_all(seeds.iter().map(|seed| resolve(seed))).await;
     let is_name_missing = results.iter().any(Result::is_err);
     let found = results.into_iter().flatten().flatten();
     (found.filter(|address| !address.ip().is_loopback()).collect(), is_name_missing)
 }
 
-async fn open(wanted: SocketAddr, mut address: SocketAddr) -> io::Result<Sockets> {
+async fn open_sockets(wanted: SocketAddr, mut address: SocketAddr) -> io::Result<Sockets> {
     let mut tries = 1..BIND_TRIES;
     let (tcp, sender) = loop {
         let tcp = TcpListener::bind(wanted).await?;
@@ -144,7 +144,7 @@ impl Sockets {
         let answer = tokio::select! {
             _ = self.tcp.accept() => return Ok(()),
             // Not every port mapping works from the inside.
-            () = sleep(OWN_CALL_TIMEOUT) => return Ok(()),
+            () = sleep(SELF_CONNECT_TIMEOUT) => return Ok(()),
             answer = own_call => answer,
         };
         match answer {
@@ -191,7 +191,7 @@ impl Seeds {
 
 /// Returns at least one address, those of IPv4 first.
 pub(super) async fn resolve(text: &str) -> Result<Vec<SocketAddr>, Error> {
-    require_port(text)?;
+    require_host_and_port(text)?;
     let found = timeout(LOOKUP_TIMEOUT, lookup_host(text))
         .await
         .unwrap_or_else(|elapsed| Err(elapsed.into()));
@@ -206,7 +206,7 @@ async fn first_address(text: &str) -> Result<SocketAddr, Error> {
     Ok(resolve(text).await?[0])
 }
 
-fn require_port(text: &str) -> Result<(), Error> {
+fn require_host_and_port(text: &str) -> Result<(), Error> {
     let is_host = |host: &str| {
         !host.is_empty()
             && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))

@@ -116,7 +116,7 @@ impl Builder {
                 list.iter().any(|member| member.name == name && member.address == address),
             )
         };
-        let mut lists = gossip.driver.member_lists().filter(has_name);
+        let mut lists = gossip.driver.watch_members().filter(has_name);
         match timeout(probe_interval * NAME_CONFLICT_PROBES, lists.next()).await {
             Ok(None) => Err(gossip.failed().await),
             _ => Ok(gossip),

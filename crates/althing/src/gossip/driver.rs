@@ -16,7 +16,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::address::{Seeds, Sockets};
 use super::keys::SEAL_OVERHEAD_BYTES;
-use super::link::{Link, PROTOCOL_MAGIC, Request, TIMEOUT, encoded, with_timeout};
+use super::link::{Link, PROTOCOL_MAGIC, REQUEST_TIMEOUT, Request, encoded, with_timeout};
 use super::{Keys, Member, serve};
 use crate::{Error, ErrorKind, clock};
 
@@ -34,7 +34,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct Driver {
     pub(super) address: SocketAddr,
     pub(super) keys: Mutex<Keys>,
-    /// The revision of the node's members, or [`STOPPED`].
+    /// The revision of the node's members, or [`STOPPED_REVISION`].
     pub(super) revision: watch::Sender<u64>,
     node: Mutex<Node>,
     /// It is closed with the node, although watches can keep the driver.
@@ -44,7 +44,7 @@ pub(super) struct Driver {
     last_warning: Mutex<Option<Instant>>,
 }
 
-const STOPPED: u64 = u64::MAX;
+const STOPPED_REVISION: u64 = u64::MAX;
 
 /// Marks the node as stopped, also if its task is aborted.
 struct RunningGuard(Arc<Driver>);
@@ -76,8 +76,8 @@ impl Driver {
             tokio::select! {
                 () = driver.run(receiver, probe_interval / TICKS_PER_PROBE) => {}
                 () = driver.run_exchanges(wanted) => {}
-                never = driver.follow_seeds(seeds, lookup_pause) => match never {},
-                never = serve::accept(driver, tcp) => match never {},
+                never = driver.refresh_seeds_periodically(seeds, lookup_pause) => match never {},
+                never = serve::serve_connections(driver, tcp) => match never {},
             }
         });
         (driver, task)
@@ -113,12 +113,12 @@ impl Driver {
     }
 
     pub(super) fn members(&self) -> Vec<Member> {
-        let has_stopped = *self.revision.borrow() == STOPPED;
+        let has_stopped = *self.revision.borrow() == STOPPED_REVISION;
         if has_stopped { Vec::new() } else { self.node.lock().members(now()) }
     }
 
     /// Returns the members now and after each change, until the node stops.
-    pub(super) fn member_lists(self: &Arc<Self>) -> BoxStream<'static, Vec<Member>> {
+    pub(super) fn watch_members(self: &Arc<Self>) -> BoxStream<'static, Vec<Member>> {
         let mut revision = self.revision.subscribe();
         revision.mark_changed();
         let next = |(driver, mut revision): (Arc<Self>, watch::Receiver<u64>)| async move {
@@ -150,12 +150,12 @@ impl Driver {
             });
             link.send(|writer| own.encode(writer)).await
         };
-        with_timeout(TIMEOUT, peer, exchange).await
+        with_timeout(REQUEST_TIMEOUT, peer, exchange).await
     }
 
     /// Waits until the node has stopped by itself, and has told the others.
     pub(super) async fn wait_for_failure(&self) -> Error {
-        let _ = self.revision.subscribe().wait_for(|revision| *revision == STOPPED).await;
+        let _ = self.revision.subscribe().wait_for(|revision| *revision == STOPPED_REVISION).await;
         let stopped = || Error::new(ErrorKind::Lost, "the runtime of this node has shut down");
         self.failure.borrow().clone().unwrap_or_else(stopped)
     }
@@ -235,7 +235,7 @@ impl Driver {
         wanted.map(exchange).buffer_unordered(EXCHANGES_MAX).count().await;
     }
 
-    async fn follow_seeds(&self, seeds: Seeds, pause: Duration) -> Infallible {
+    async fn refresh_seeds_periodically(&self, seeds: Seeds, pause: Duration) -> Infallible {
         loop {
             // While the name server is down, the last addresses are the best guess.
             match seeds.resolve().await {
@@ -250,7 +250,7 @@ impl Driver {
 impl Drop for RunningGuard {
     fn drop(&mut self) {
         self.0.sender.lock().take();
-        self.0.revision.send_replace(STOPPED);
+        self.0.revision.send_replace(STOPPED_REVISION);
     }
 }
 

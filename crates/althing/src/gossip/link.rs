@@ -20,7 +20,7 @@ use crate::{Error, ErrorKind};
 /// Its last byte is the version of all messages. It is also the context of a datagram.
 pub(super) const PROTOCOL_MAGIC: &[u8; 16] = b"althing gossip 1";
 /// The time for one request or exchange.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a request. It bounds the memory that a caller without the key can take.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 
@@ -30,7 +30,7 @@ pub(super) enum Request {
     Exchange,
     /// The node sends its members.
     Members,
-    /// The node sends them at each change, and at least once in [`TIMEOUT`].
+    /// The node sends them at each change, and at least once in [`REQUEST_TIMEOUT`].
     Watch,
     /// The node sends `true` and its own member, or `false` and a reason.
     ChangeTags(Vec<(String, Option<String>)>),
@@ -107,7 +107,7 @@ impl Link {
     }
 
     pub(super) async fn send(&mut self, encode: impl FnOnce(&mut Writer<'_>)) -> Result<(), Error> {
-        let sealed = self.keys.seal(&next_context(&mut self.sending), encoded(encode));
+        let sealed = self.keys.seal(&next_associated_data(&mut self.sending), encoded(encode));
         let frame = [&(sealed.len() as u32).to_be_bytes()[..], &sealed].concat();
         self.stream.write_all(&frame).await.map_err(|error| connection_error(self.peer, error))
     }
@@ -128,7 +128,7 @@ impl Link {
         };
         read.await.map_err(|error| connection_error(peer, error))?;
 
-        let opened = self.keys.open(&next_context(&mut self.receiving), &sealed);
+        let opened = self.keys.open(&next_associated_data(&mut self.receiving), &sealed);
         let (bytes, key) = opened.ok_or_else(|| {
             Error::new(ErrorKind::Denied, format!("{peer} does not have the same key")).with_hint(
                 "set ALTHING_GOSSIP_KEY or --key-file as for that node; the first key counts",
@@ -201,7 +201,7 @@ pub(super) async fn with_timeout<T>(
     })
 }
 
-fn next_context((challenges, count): &mut ([u8; 32], u64)) -> Vec<u8> {
+fn next_associated_data((challenges, count): &mut ([u8; 32], u64)) -> Vec<u8> {
     *count += 1;
     [&challenges[..], &count.to_le_bytes()].concat()
 }

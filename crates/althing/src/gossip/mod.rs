@@ -96,8 +96,8 @@ impl Gossip {
     pub fn watch(&self) -> BoxStream<'static, Event> {
         let mut before = Vec::new();
         self.driver
-            .member_lists()
-            .flat_map(move |list| stream::iter(events_since(&mut before, list)))
+            .watch_members()
+            .flat_map(move |list| stream::iter(update_and_diff_members(&mut before, list)))
             .boxed()
     }
 
@@ -144,7 +144,7 @@ impl fmt::Debug for Gossip {
 }
 
 /// Returns the events that lead from `before` to `list`, and stores `list` in `before`.
-fn events_since(before: &mut Vec<Member>, list: Vec<Member>) -> Vec<Event> {
+fn update_and_diff_members(before: &mut Vec<Member>, list: Vec<Member>) -> Vec<Event> {
     althing_gossip::events(&std::mem::replace(before, list), before)
 }
 

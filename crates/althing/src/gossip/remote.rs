@@ -7,8 +7,8 @@ use althing_core::codec::{DecodeError, Reader};
 use althing_macros::compile_once;
 use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 
-use super::link::{Link, Request, TIMEOUT, decode_all, with_timeout};
-use super::{Event, Keys, Member, Status, Tags, address, events_since, input_error};
+use super::link::{Link, REQUEST_TIMEOUT, Request, decode_all, with_timeout};
+use super::{Event, Keys, Member, Status, Tags, address, input_error, update_and_diff_members};
 use crate::{Error, ErrorKind};
 
 /// A node in another process.
@@ -22,7 +22,7 @@ pub struct Remote {
 impl Remote {
     /// Names the node at `HOST:PORT`. Of a name's addresses, the first that answers counts.
     pub fn new(address: impl Into<String>) -> Self {
-        Self { address: address.into(), keys: Keys::well_known(), timeout: TIMEOUT }
+        Self { address: address.into(), keys: Keys::well_known(), timeout: REQUEST_TIMEOUT }
     }
 
     /// Sets the keys, of which the node must have the first.
@@ -52,7 +52,7 @@ impl Remote {
     /// The node does not answer, or has other keys.
     #[compile_once]
     pub async fn all_members(&self) -> Result<Vec<Member>, Error> {
-        Ok(self.ask(&Request::Members).await?.2)
+        Ok(self.request_members(&Request::Members).await?.2)
     }
 
     /// Returns its [events](super::Gossip::watch). They end with an error when the node is gone.
@@ -61,14 +61,14 @@ impl Remote {
     /// The node does not answer, or has other keys.
     #[compile_once]
     pub async fn watch(&self) -> Result<BoxStream<'static, Result<Event, Error>>, Error> {
-        let (link, peer, first) = self.ask(&Request::Watch).await?;
-        let silence = self.timeout + 2 * TIMEOUT;
+        let (link, peer, first) = self.request_members(&Request::Watch).await?;
+        let silence = self.timeout + 2 * REQUEST_TIMEOUT;
         let later = stream::try_unfold(link, move |mut link| async move {
             Ok(Some((with_timeout(silence, peer, link.receive(decode_members)).await?, link)))
         });
 
         let mut before = Vec::new();
-        let events = move |list| stream::iter(events_since(&mut before, list)).map(Ok);
+        let events = move |list| stream::iter(update_and_diff_members(&mut before, list)).map(Ok);
         Ok(stream::iter([Ok::<_, Error>(first)]).chain(later).map_ok(events).try_flatten().boxed())
     }
 
@@ -112,7 +112,10 @@ impl Remote {
         }
     }
 
-    async fn ask(&self, request: &Request) -> Result<(Link, SocketAddr, Vec<Member>), Error> {
+    async fn request_members(
+        &self,
+        request: &Request,
+    ) -> Result<(Link, SocketAddr, Vec<Member>), Error> {
         let ask = |peer| async move {
             let mut link = Link::connect_and_request(peer, self.keys.clone(), request).await?;
             Ok((link.receive(decode_members).await?, link))

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Member;
 use super::driver::Driver;
-use super::link::{Link, Request, TIMEOUT, with_timeout};
+use super::link::{Link, REQUEST_TIMEOUT, Request, with_timeout};
 use crate::{Error, ErrorKind};
 
 /// Maximum number of connections that have shown no key yet. A further one ends the oldest.
@@ -25,7 +25,7 @@ const REQUESTS_MAX: usize = 256;
 /// The least time between two lists for one watch, and between two failed accepts.
 const UPDATE_PAUSE: Duration = Duration::from_millis(50);
 
-pub(super) async fn accept(driver: &Arc<Driver>, listener: TcpListener) -> Infallible {
+pub(super) async fn serve_connections(driver: &Arc<Driver>, listener: TcpListener) -> Infallible {
     let mut unauthenticated = JoinSet::new();
     let mut requests = JoinSet::new();
     let mut oldest_first = VecDeque::<AbortHandle>::new();
@@ -45,7 +45,7 @@ pub(super) async fn accept(driver: &Arc<Driver>, listener: TcpListener) -> Infal
             },
             Some(admitted) = unauthenticated.join_next() => {
                 if let (Ok(Some(call)), ..REQUESTS_MAX) = (admitted, requests.len()) {
-                    requests.spawn_boxed(answer(driver.clone(), call));
+                    requests.spawn_boxed(handle_request(driver.clone(), call));
                 }
             }
             Some(_) = requests.join_next() => {}
@@ -62,14 +62,15 @@ async fn authenticate(
     let peer = connection.1;
     let keys = driver.keys.lock().clone();
 
-    let answered = with_timeout(TIMEOUT, peer, Link::accept_request(connection, keys)).await;
+    let answered =
+        with_timeout(REQUEST_TIMEOUT, peer, Link::accept_request(connection, keys)).await;
     if answered.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied) {
         driver.warn_of_unknown_peer(peer);
     }
     answered.ok().map(|(link, request)| (link, request, peer))
 }
 
-async fn answer(
+async fn handle_request(
     driver: Arc<Driver>,
     (mut link, request, peer): AcceptedRequest,
 ) -> Result<(), Error> {
@@ -80,15 +81,17 @@ async fn answer(
                 link.send(|writer| own.encode(writer)).await?;
                 link.receive(State::decode).await
             };
-            let state = with_timeout(TIMEOUT, peer, exchange).await?;
+            let state = with_timeout(REQUEST_TIMEOUT, peer, exchange).await?;
             driver.step_node(|node, now| node.merge(&state, now));
             Ok(())
         }
         Request::Members => send_members(&mut link, peer, driver.members()).await,
         Request::Watch => {
-            let mut lists = driver.member_lists();
+            let mut lists = driver.watch_members();
             let quiet = |_| Some(driver.members());
-            while let Some(list) = timeout(TIMEOUT, lists.next()).await.unwrap_or_else(quiet) {
+            while let Some(list) =
+                timeout(REQUEST_TIMEOUT, lists.next()).await.unwrap_or_else(quiet)
+            {
                 send_members(&mut link, peer, list).await?;
                 sleep(UPDATE_PAUSE).await;
             }
@@ -105,7 +108,7 @@ async fn answer(
                     Err(reason) => writer.bytes(reason.to_string().as_bytes()),
                 }
             });
-            with_timeout(TIMEOUT, peer, send).await
+            with_timeout(REQUEST_TIMEOUT, peer, send).await
         }
     }
 }
@@ -116,7 +119,7 @@ async fn send_members(link: &mut Link, peer: SocketAddr, list: Vec<Member>) -> R
         return Err(Error::new(ErrorKind::Lost, "the node has stopped"));
     }
     with_timeout(
-        TIMEOUT,
+        REQUEST_TIMEOUT,
         peer,
         link.send(|writer| list.iter().for_each(|member| member.encode(writer))),
     )

@@ -28,7 +28,8 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     for Node { id, name, report: answer, .. } in &status.nodes {
         report.add_gauge(Metric::NodeUp, &[("node", name)], answer.is_ok());
         report.add_gauge(Metric::NodeLeads, &[("node", name)], status.leader == Some(*id));
-        let down = health.memory.age_while(Problem::NodeDown, name.clone(), answer.is_err());
+        let down =
+            health.memory.track_problem_age(Problem::NodeDown, name.clone(), answer.is_err());
         let node = match answer {
             Ok(node) => node,
             Err(error) => {
@@ -45,8 +46,11 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
         if node.quota.is_some_and(|quota| node.bytes > quota / 5 * 4) {
             report.findings.push(Finding::new(Problem::LowSpace, name));
         }
-        match health.memory.age_while(Problem::NodeBehind, name.clone(), node.lag > LAG_ENTRIES_MAX)
-        {
+        match health.memory.track_problem_age(
+            Problem::NodeBehind,
+            name.clone(),
+            node.lag > LAG_ENTRIES_MAX,
+        ) {
             Some(age) if age.duration() >= LAG_TIME_BEFORE_FINDING => {
                 report.findings.push(
                     Finding::new(Problem::NodeBehind, name).with_count(node.lag).with_age(age),

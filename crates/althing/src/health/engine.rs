@@ -24,7 +24,9 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     }
 
     let accepted = health.scope.engine.clone().take_accepted().to_owned();
-    report.findings.extend(obstruction.map(|obstruction| finding_of(obstruction, &accepted)));
+    report
+        .findings
+        .extend(obstruction.map(|obstruction| obstruction_finding(obstruction, &accepted)));
     if !report.is_healthy() {
         return Ok(report);
     }
@@ -36,21 +38,28 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     }
 
     let ask = recheck_weaknesses(health, is_new);
-    for Weakness { word, found, remedy, is_grave } in
-        &health.memory.weaknesses.get(String::new(), health.scope.thresholds.wait, ask).await?
+    for Weakness { word, found, remedy, is_grave } in &health
+        .memory
+        .weaknesses
+        .get_or_fetch(String::new(), health.scope.thresholds.wait, ask)
+        .await?
     {
         let finding =
             Finding::new(Problem::UnsafeSetting, word).with_cause(format!("{found} ({remedy})"));
-        report.findings.push(finding.notice_if(!is_grave || is_accepted(word, &accepted)));
+        report
+            .findings
+            .push(finding.downgrade_to_notice_if(!is_grave || is_accepted(word, &accepted)));
     }
     Ok(report)
 }
 
-fn finding_of(obstruction: Obstruction, accepted: &str) -> Finding {
+fn obstruction_finding(obstruction: Obstruction, accepted: &str) -> Finding {
     let blocked = Finding::new(Problem::WritesBlocked, "engine");
     let finding = match obstruction {
         Obstruction::Hidden(_) => Finding::new(Problem::Unchecked, ""),
-        Obstruction::ReadOnly(_) => blocked.notice_if(is_accepted("read-only", accepted)),
+        Obstruction::ReadOnly(_) => {
+            blocked.downgrade_to_notice_if(is_accepted("read-only", accepted))
+        }
         _ => blocked,
     };
     finding.with_cause(obstruction.into_cause())

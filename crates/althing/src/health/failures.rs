@@ -61,10 +61,10 @@ fn find_failing(group: &SampledGroup<'_>, thresholds: &Thresholds) -> Option<Fin
         };
         alike.iter().any(is_stuck)
             || repeated >= FAILURES_MIN_FOR_RATE && 2 * repeated >= alike.len()
-            || match worker_reports(group, cause.task.as_deref()) {
-                WorkerReports::Fails(_) => true,
-                WorkerReports::Works => false,
-                WorkerReports::None => alike.len() >= FAILURES_MIN_FOR_RATE && has_lasted,
+            || match task_health(group, cause.task.as_deref()) {
+                TaskHealth::Fails(_) => true,
+                TaskHealth::Works => false,
+                TaskHealth::None => alike.len() >= FAILURES_MIN_FOR_RATE && has_lasted,
             }
     };
 
@@ -82,7 +82,7 @@ fn find_failing(group: &SampledGroup<'_>, thresholds: &Thresholds) -> Option<Fin
         // A retry that is due waits behind the whole backlog.
         None if group.counts.ready > group.ready.len() as u64 => {
             let fails = |recent: &&Recent| {
-                matches!(worker_reports(group, recent.task.as_deref()), WorkerReports::Fails(_))
+                matches!(task_health(group, recent.task.as_deref()), TaskHealth::Fails(_))
             };
             let worst = recent_outcomes(group)
                 .map(|(_, recent)| recent)
@@ -95,8 +95,8 @@ fn find_failing(group: &SampledGroup<'_>, thresholds: &Thresholds) -> Option<Fin
         None => return None,
     };
 
-    if let (WorkerReports::Fails(Some(worker)), Some(cause)) =
-        (worker_reports(group, task.as_deref()), &mut finding.cause)
+    if let (TaskHealth::Fails(Some(worker)), Some(cause)) =
+        (task_health(group, task.as_deref()), &mut finding.cause)
     {
         *cause += &format!("; it fails on {worker}, and works on others");
     }
@@ -104,7 +104,7 @@ fn find_failing(group: &SampledGroup<'_>, thresholds: &Thresholds) -> Option<Fin
 }
 
 /// What the live workers say of a task.
-enum WorkerReports {
+enum TaskHealth {
     /// With one of the workers, if only some fail.
     Fails(Option<String>),
     Works,
@@ -112,7 +112,7 @@ enum WorkerReports {
     None,
 }
 
-fn worker_reports(group: &SampledGroup<'_>, task: Option<&str>) -> WorkerReports {
+fn task_health(group: &SampledGroup<'_>, task: Option<&str>) -> TaskHealth {
     let is_of_task = |recent: &Recent| recent.task.is_none() || recent.task.as_deref() == task;
     let all = Vec::from_iter(recent_outcomes(group).filter(|(_, recent)| is_of_task(recent)));
     let sum = |count: fn(&Recent) -> u32| {
@@ -126,15 +126,15 @@ fn worker_reports(group: &SampledGroup<'_>, task: Option<&str>) -> WorkerReports
     };
 
     if let Some((worker, _)) = all.iter().find(|(_, recent)| fails(recent)) {
-        WorkerReports::Fails(all.iter().any(|(_, recent)| works(recent)).then(|| worker.name()))
+        TaskHealth::Fails(all.iter().any(|(_, recent)| works(recent)).then(|| worker.name()))
     } else if sum(|recent| recent.streak) >= FAILURES_MIN_FOR_RATE
         && 2 * sum(|recent| recent.streak.min(1)) > all.len()
     {
-        WorkerReports::Fails(None)
+        TaskHealth::Fails(None)
     } else if sum(|recent| recent.done) > sum(|recent| recent.failed) {
-        WorkerReports::Works
+        TaskHealth::Works
     } else {
-        WorkerReports::None
+        TaskHealth::None
     }
 }
 

@@ -63,11 +63,11 @@ impl Finding {
     /// Like [`Self::summary`], with the count in another notation.
     pub fn summary_with(&self, count: &str) -> String {
         let ending = if self.count == 1 { "" } else { "s" };
-        self.problem.row().summary.replace('~', ending).replace('#', count)
+        self.problem.info().summary.replace('~', ending).replace('#', count)
     }
 
     pub(super) fn new(problem: Problem, name: &str) -> Self {
-        let row = problem.row();
+        let row = problem.info();
         Self {
             problem,
             severity: row.severity,
@@ -124,7 +124,7 @@ impl Finding {
         Self { age: age.into(), ..self }
     }
 
-    pub(super) fn notice_if(self, is_harmless: bool) -> Self {
+    pub(super) fn downgrade_to_notice_if(self, is_harmless: bool) -> Self {
         Self { severity: if is_harmless { Severity::Notice } else { self.severity }, ..self }
     }
 

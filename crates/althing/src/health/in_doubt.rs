@@ -29,8 +29,7 @@ impl Health {
         let with_age = |prepared: Prepared| {
             // MySQL reports no age.
             let seen = || {
-                self.memory
-                    .time_since_first_seen(Problem::InDoubt, format!("{name} {}", prepared.name()))
+                self.memory.record_sighting(Problem::InDoubt, format!("{name} {}", prepared.name()))
             };
             let age = prepared.age.map_or_else(seen, Age::Exactly);
             (prepared, age)

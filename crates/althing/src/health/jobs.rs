@@ -33,21 +33,25 @@ impl Health {
             if !earlier.as_ref().is_some_and(Status::has_succeeded) {
                 let finding = Finding::new(Problem::JobBlocked, &job.name)
                     .with_cause(format!("it comes after `{name}`"));
-                return Ok(Some(
-                    finding.notice_if(earlier.is_some_and(|status| !status.phase.has_stopped())),
-                ));
+                return Ok(Some(finding.downgrade_to_notice_if(
+                    earlier.is_some_and(|status| !status.phase.has_stopped()),
+                )));
             }
         }
 
         let progress = format!("{} {} {}", job.id, job.done, job.failed);
-        let idle =
-            self.memory.age_while(Problem::JobStalled, progress, job.open > 0 && job.running == 0);
+        let idle = self.memory.track_problem_age(
+            Problem::JobStalled,
+            progress,
+            job.open > 0 && job.running == 0,
+        );
         if idle.is_some() && waits_for_a_slot(self, job).await? {
             return Ok(None);
         }
 
         let finding = Finding::new(Problem::JobStalled, &job.name).with_count(job.open);
-        Ok(idle.map(|age| finding.with_age(age).notice_if(age.duration() < STALL_TIME)))
+        Ok(idle
+            .map(|age| finding.with_age(age).downgrade_to_notice_if(age.duration() < STALL_TIME)))
     }
 }
 
@@ -56,13 +60,13 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let mut names =
         health.althing().await?.list_jobs_page(&Page::new("", CHECKED_JOBS_MAX + 1)).await?;
     report.truncate_with_notice(Part::Jobs, &mut names, CHECKED_JOBS_MAX);
-    for found in all(names.iter().map(|(name, _)| check_one(health, name)).collect()).await? {
+    for found in all(names.iter().map(|(name, _)| check_job(health, name)).collect()).await? {
         report.extend(found);
     }
     Ok(report)
 }
 
-async fn check_one(health: &Health, name: &str) -> Result<Report, Error> {
+async fn check_job(health: &Health, name: &str) -> Result<Report, Error> {
     let mut report = Report::default();
     let job = health.althing().await?.jobs::<Value, Value>(name);
     let Some(status) = job.status().await? else { return Ok(report) };
@@ -91,7 +95,11 @@ async fn check_one(health: &Health, name: &str) -> Result<Report, Error> {
         let causes = health
             .memory
             .job_failures
-            .get(format!("{} {failed}", status.id), health.scope.thresholds.short_wait(), read)
+            .get_or_fetch(
+                format!("{} {failed}", status.id),
+                health.scope.thresholds.short_wait(),
+                read,
+            )
             .await?;
         let problem = if phase == Phase::Halted { Problem::JobHalted } else { Problem::JobFailed };
         report

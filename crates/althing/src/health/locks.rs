@@ -10,8 +10,7 @@ impl Health {
     /// Returns for how long a member has held or waited.
     pub fn age_of(&self, resource: &Resource, member: &Member) -> Age {
         let seen = || {
-            self.memory
-                .time_since_first_seen(Problem::LongWait, format!("{resource} {}", member.token))
+            self.memory.record_sighting(Problem::LongWait, format!("{resource} {}", member.token))
         };
         member.age.map_or_else(seen, Age::Exactly)
     }
@@ -59,5 +58,8 @@ async fn find_wait(health: &Health, resource: &Resource) -> Result<Option<Findin
         .with_count(waiters.len())
         .with_cause(cause);
     let is_short = age.duration() < health.scope.thresholds.wait;
-    Ok(Some(Finding { kind: Some(resource.kind()), ..finding.with_age(age).notice_if(is_short) }))
+    Ok(Some(Finding {
+        kind: Some(resource.kind()),
+        ..finding.with_age(age).downgrade_to_notice_if(is_short)
+    }))
 }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use althing_engine_api::sync::Mutex;
 
-use super::outbox::RelayReports;
-use super::sagas::Saga;
+use super::outbox::RelayErrorsByQueue;
+use super::sagas::SagaSummary;
 use super::{Age, Problem};
 use crate::Error;
 use crate::engine::Weakness;
@@ -20,10 +20,10 @@ const GAP_BETWEEN_CHECKS_MAX: Duration = Duration::from_secs(150);
 #[derive(Default)]
 pub(super) struct PastChecks {
     sightings: Mutex<HashMap<(Problem, String), Sighting>>,
-    pub(super) sagas: Mutex<Option<Arc<Census<Saga>>>>,
+    pub(super) sagas: Mutex<Option<Arc<Census<SagaSummary>>>>,
     pub(super) job_failures: Cache<Vec<(Cause, Vec<()>)>>,
     pub(super) weaknesses: Cache<Vec<Weakness>>,
-    pub(super) relays: Cache<RelayReports>,
+    pub(super) relays: Cache<RelayErrorsByQueue>,
 }
 
 struct Sighting {
@@ -33,16 +33,21 @@ struct Sighting {
 
 impl PastChecks {
     /// Returns for how long every check has found this problem, if it `holds` now.
-    pub(super) fn age_while(&self, problem: Problem, name: String, holds: bool) -> Option<Age> {
+    pub(super) fn track_problem_age(
+        &self,
+        problem: Problem,
+        name: String,
+        holds: bool,
+    ) -> Option<Age> {
         if holds {
-            return Some(self.time_since_first_seen(problem, name));
+            return Some(self.record_sighting(problem, name));
         }
         self.sightings.lock().remove(&(problem, name));
         None
     }
 
-    /// Like [`Self::age_while`], for a name that never returns once it is gone.
-    pub(super) fn time_since_first_seen(&self, problem: Problem, name: String) -> Age {
+    /// Like [`Self::track_problem_age`], for a name that never returns once it is gone.
+    pub(super) fn record_sighting(&self, problem: Problem, name: String) -> Age {
         let mut sightings = self.sightings.lock();
         let now = Instant::now();
         if sightings.len() == sightings.capacity() {
@@ -63,7 +68,7 @@ impl PastChecks {
 pub(super) struct Cache<T>(Mutex<HashMap<String, (T, Instant)>>);
 
 impl<T: Clone> Cache<T> {
-    pub(super) async fn get(
+    pub(super) async fn get_or_fetch(
         &self,
         key: String,
         lifetime: Duration,

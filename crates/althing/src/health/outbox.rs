@@ -9,7 +9,7 @@ use crate::Error;
 use crate::outbox::Backlog;
 
 /// What the relays say of each queue, or `None` if none runs.
-pub(super) type RelayReports = Option<BTreeMap<String, String>>;
+pub(super) type RelayErrorsByQueue = Option<BTreeMap<String, String>>;
 
 impl Health {
     /// Returns the finding for rows that a relay should have sent.
@@ -22,7 +22,7 @@ impl Health {
         let cause = match self
             .memory
             .relays
-            .get(String::new(), self.scope.thresholds.short_wait(), ask)
+            .get_or_fetch(String::new(), self.scope.thresholds.short_wait(), ask)
             .await
             .ok()?
         {

@@ -61,7 +61,7 @@ impl Part {
 }
 
 /// The columns of the table below.
-pub(super) struct Row {
+pub(super) struct ProblemInfo {
     word: &'static str,
     pub(super) part: Part,
     pub(super) severity: Severity,
@@ -83,9 +83,9 @@ macro_rules! problems {
             /// All problems.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            pub(super) const fn row(self) -> Row {
+            pub(super) const fn info(self) -> ProblemInfo {
                 match self {
-                    $(Self::$name => Row {
+                    $(Self::$name => ProblemInfo {
                         word: $word,
                         part: Part::$part,
                         severity: Severity::$severity,
@@ -144,11 +144,11 @@ problems! {
 impl Problem {
     /// Returns the name in JSON and in labels, such as `no_worker`.
     pub const fn word(self) -> &'static str {
-        self.row().word
+        self.info().word
     }
 
     /// Returns the page of the manual that says what to do.
     pub const fn runbook(self) -> &'static str {
-        self.row().runbook
+        self.info().runbook
     }
 }

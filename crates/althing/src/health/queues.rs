@@ -13,7 +13,7 @@ use crate::work::roster::{self, Entry};
 use crate::{Error, ErrorKind, Queue};
 
 const CHECKED_GROUPS_MAX: usize = 1000;
-/// The number of messages that one check reads in all groups together.
+/// The groups of one check divide this number into the sizes of their samples.
 const SAMPLED_MESSAGES_MAX: usize = 3000;
 /// The least and the most that it reads of one state of one group.
 const SAMPLE_SIZE_RANGE: (usize, usize) = (20, 1000);
@@ -104,7 +104,9 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let large = counts.filter(|count| *count > SAMPLE_SIZE_RANGE.0 as u64).count().max(1);
     let size = (SAMPLED_MESSAGES_MAX / large).clamp(SAMPLE_SIZE_RANGE.0, SAMPLE_SIZE_RANGE.1);
 
-    for found in all(groups.into_iter().map(|group| group.judge(health, size)).collect()).await? {
+    for found in
+        all(groups.into_iter().map(|group| group.sample_and_report(health, size)).collect()).await?
+    {
         report.extend(found);
     }
     Ok(report)
@@ -144,7 +146,7 @@ impl<'a> SampledGroup<'a> {
         })
     }
 
-    async fn judge(mut self, health: &Health, size: usize) -> Result<Report, Error> {
+    async fn sample_and_report(mut self, health: &Health, size: usize) -> Result<Report, Error> {
         self.ready = self.sample(Stage::Ready, self.counts.ready, SAMPLE_SIZE_RANGE.0).await?;
         self.leased = self.sample(Stage::Leased, self.counts.leased, size).await?;
         self.delayed =
@@ -157,7 +159,7 @@ impl<'a> SampledGroup<'a> {
 
         let mut report = self.gauges();
         report.findings.extend(failures::findings(&self, &health.scope.thresholds));
-        report.findings.extend(self.long_attempts(health));
+        report.findings.extend(self.find_long_attempts(health));
         report.findings.extend(self.find_backlog(health));
         Ok(report)
     }
@@ -210,9 +212,11 @@ impl<'a> SampledGroup<'a> {
         running.map(|(peeked, record)| (peeked, record, Age::since(record.start).duration()))
     }
 
-    fn long_attempts(&self, health: &Health) -> Option<Finding> {
+    fn find_long_attempts(&self, health: &Health) -> Option<Finding> {
         let thresholds = &health.scope.thresholds;
-        let is_long = |record: &AttemptRecord, age| age >= thresholds.of_attempt(record.time_limit);
+        let is_long = |record: &AttemptRecord, age| {
+            age >= thresholds.long_attempt_threshold(record.time_limit)
+        };
         let long = Vec::from_iter(
             self.running_attempts().filter(|(_, record, age)| is_long(record, *age)),
         );
@@ -230,7 +234,8 @@ impl<'a> SampledGroup<'a> {
     fn find_backlog(&self, health: &Health) -> Option<Finding> {
         let Counts { ready, leased, oldest, .. } = self.counts;
         let is_unknown = ready > 0 && oldest.is_none() && !self.can_peek;
-        let seen = health.memory.age_while(Problem::Backlog, self.name.to_string(), is_unknown);
+        let seen =
+            health.memory.track_problem_age(Problem::Backlog, self.name.to_string(), is_unknown);
         let age = oldest.map(Age::Exactly).or(seen);
         let finding = |problem| self.finding(problem, None).with_count(ready).with_age(age);
 
@@ -239,7 +244,8 @@ impl<'a> SampledGroup<'a> {
         }
         if age?.duration() < health.scope.thresholds.wait {
             let cause = "this engine does not tell for how long".to_owned();
-            return is_unknown.then(|| finding(Problem::Backlog).with_cause(cause).notice_if(true));
+            return is_unknown
+                .then(|| finding(Problem::Backlog).with_cause(cause).downgrade_to_notice_if(true));
         }
 
         let blocked =
@@ -254,7 +260,7 @@ impl<'a> SampledGroup<'a> {
         );
         let is_paced =
             self.control.policy.rate.is_some() && age?.duration() < health.scope.thresholds.attempt;
-        Some(finding(Problem::Backlog).with_cause(cause).notice_if(is_paced))
+        Some(finding(Problem::Backlog).with_cause(cause).downgrade_to_notice_if(is_paced))
     }
 
     /// Says why the consumers do not keep up with a backlog.

@@ -8,7 +8,7 @@ use crate::Error;
 use crate::queue::Cause;
 use crate::services::{Census, Status};
 
-pub(super) struct Saga {
+pub(super) struct SagaSummary {
     state: &'static str,
     /// `None` if its record cannot be decoded.
     began: Option<SystemTime>,
@@ -33,11 +33,12 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     }
 
     let thresholds = &health.scope.thresholds;
-    let is_younger =
-        |saga: &Saga, limit| saga.began.is_some_and(|began| Age::since(began).duration() < limit);
+    let is_younger = |saga: &SagaSummary, limit| {
+        saga.began.is_some_and(|began| Age::since(began).duration() < limit)
+    };
 
     // The oldest stands for those that are alike.
-    let finding = |problem, alike: &[&(&String, &Saga)]| {
+    let finding = |problem, alike: &[&(&String, &SagaSummary)]| {
         Finding::new(problem, alike[0].0)
             .with_count(alike.len())
             .with_age(alike[0].1.began.map(Age::since))
@@ -49,11 +50,13 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     for (cause, alike) in Cause::group(failing) {
         let is_young = is_younger(alike[0].1, thresholds.short_wait());
         report.findings.push(
-            finding(Problem::SagaFailing, &alike).with_cause(cause.headline).notice_if(is_young),
+            finding(Problem::SagaFailing, &alike)
+                .with_cause(cause.headline)
+                .downgrade_to_notice_if(is_young),
         );
     }
 
-    let is_long = |saga: &Saga| {
+    let is_long = |saga: &SagaSummary| {
         saga.state == "running" && saga.failure.is_none() && !is_younger(saga, thresholds.attempt)
     };
     let long = Vec::from_iter(open.iter().filter(|(_, saga)| is_long(saga)));
@@ -66,9 +69,9 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     Ok(report)
 }
 
-fn summarize(_: &str, status: Result<Status, Error>) -> Saga {
+fn summarize(_: &str, status: Result<Status, Error>) -> SagaSummary {
     match status {
-        Ok(Status { state, transaction, .. }) => Saga {
+        Ok(Status { state, transaction, .. }) => SagaSummary {
             state,
             began: SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(transaction.began)),
             failure: transaction
@@ -77,7 +80,7 @@ fn summarize(_: &str, status: Result<Status, Error>) -> Saga {
                 .map(|failing| format!("{:?}: {}", failing.operation, failing.error)),
         },
         Err(error) => {
-            Saga { state: "open", began: None, failure: Some(error.message().to_owned()) }
+            SagaSummary { state: "open", began: None, failure: Some(error.message().to_owned()) }
         }
     }
 }

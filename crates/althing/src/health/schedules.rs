@@ -15,8 +15,8 @@ impl Health {
     /// Returns the finding for a schedule whose next tick should have started long ago.
     pub fn overdue(&self, schedule: &Status) -> Option<Finding> {
         let now = SystemTime::now();
-        let limited = schedule.time_limit.zip(last_start(schedule));
-        let is_within_limit = running_on(schedule).is_some()
+        let limited = schedule.time_limit.zip(age_of_last_start(schedule));
+        let is_within_limit = machine_running_tick(schedule).is_some()
             && limited.is_some_and(|(limit, age)| age.duration() < limit);
 
         let due = schedule.due.filter(|due| *due <= now && !is_within_limit)?;
@@ -34,7 +34,7 @@ impl Health {
             .clone()
             .filter(|_| schedule.is_only_sent || schedule.failure.is_some());
 
-        let cause = match (running_on(schedule), &message) {
+        let cause = match (machine_running_tick(schedule), &message) {
             _ if schedule.processes == 0 => "no process runs it".to_owned(),
             (Some(machine), _) => format!("the tick before still runs on {machine}"),
             (_, Some((group, _))) => {
@@ -67,18 +67,25 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
         report.findings.extend(schedule.failure.as_deref().map(|reason| {
             let finding =
                 Finding::new(Problem::TickFailed, &schedule.name).with_cause(headline(reason));
-            Finding { message: schedule.message.clone(), ..finding.with_age(last_start(schedule)) }
+            Finding {
+                message: schedule.message.clone(),
+                ..finding.with_age(age_of_last_start(schedule))
+            }
         }));
-        report.findings.extend(health.overdue(schedule).or_else(|| at_risk(health, schedule)));
+        report
+            .findings
+            .extend(health.overdue(schedule).or_else(|| find_missed_tick_risk(health, schedule)));
     }
     Ok(report)
 }
 
 /// Returns a finding for a schedule that is not overdue yet, but will miss ticks.
-fn at_risk(health: &Health, schedule: &Status) -> Option<Finding> {
+fn find_missed_tick_risk(health: &Health, schedule: &Status) -> Option<Finding> {
     let finding = |problem| Finding::new(problem, &schedule.name);
-    let limit = health.scope.thresholds.of_attempt(schedule.time_limit);
-    match running_on(schedule).zip(last_start(schedule).filter(|age| age.duration() >= limit)) {
+    let limit = health.scope.thresholds.long_attempt_threshold(schedule.time_limit);
+    match machine_running_tick(schedule)
+        .zip(age_of_last_start(schedule).filter(|age| age.duration() >= limit))
+    {
         Some((machine, age)) => Some(
             finding(Problem::LongTick)
                 .with_cause(format!("it still runs on {machine}"))
@@ -89,10 +96,10 @@ fn at_risk(health: &Health, schedule: &Status) -> Option<Finding> {
     }
 }
 
-fn running_on(schedule: &Status) -> Option<&str> {
+fn machine_running_tick(schedule: &Status) -> Option<&str> {
     schedule.last.as_ref().filter(|_| schedule.outcome.is_none()).map(|(_, machine)| &**machine)
 }
 
-fn last_start(schedule: &Status) -> Option<Age> {
+fn age_of_last_start(schedule: &Status) -> Option<Age> {
     schedule.last.as_ref().map(|(due, _)| Age::since(schedule.started.unwrap_or(*due)))
 }

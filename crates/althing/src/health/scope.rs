@@ -58,7 +58,7 @@ impl Thresholds {
     }
 
     /// Returns from when an attempt with this time limit is long.
-    pub(super) fn of_attempt(&self, time_limit: Option<Duration>) -> Duration {
+    pub(super) fn long_attempt_threshold(&self, time_limit: Option<Duration>) -> Duration {
         time_limit.map_or(self.attempt, |limit| limit.saturating_add(self.wait))
     }
 }

@@ -33,7 +33,7 @@ impl Resolver {
     fn add_login(&self, store: &mut Store, prefixes: &[&str]) -> Result<(), Error> {
         if !store.has_server() && (self.user.is_some() || self.password.is_some()) {
             let flag = if self.user.is_some() { "--user" } else { "--password-file" };
-            return Err(no_effect(flag, store));
+            return Err(no_effect_error(flag, store));
         }
 
         let variable =
@@ -46,8 +46,9 @@ impl Resolver {
         let text = |option| store.option(option)?.into_string().ok();
         let own_user = text("user").or_else(|| store.user.clone());
         let own_password = text("password").map(Secret::Text).or_else(|| store.password.clone());
-        let has_own_login =
-            own_user.is_some() || own_password.is_some() || has_any(store, &["creds", "nkey"]);
+        let has_own_login = own_user.is_some()
+            || own_password.is_some()
+            || has_any_option(store, &["creds", "nkey"]);
 
         let exported = || {
             let text = inline.or_else(|| variable("PASSWORD"));
@@ -62,7 +63,7 @@ impl Resolver {
             }
         };
 
-        let given = self.given_password()?;
+        let given = self.password_from_flags()?;
         let exported = || if given.is_some() { Ok(None) } else { exported() };
 
         let password = match name {
@@ -80,7 +81,7 @@ impl Resolver {
         };
 
         let takes_password = store.user.is_some()
-            || has_any(store, &["user"])
+            || has_any_option(store, &["user"])
             || ["redis", "valkey"].iter().any(|scheme| store.scheme.starts_with(scheme));
         match given.or(password) {
             Some(Secret::Command(_))
@@ -109,7 +110,7 @@ impl Resolver {
         Ok(())
     }
 
-    fn given_password(&self) -> Result<Option<Secret>, Error> {
+    fn password_from_flags(&self) -> Result<Option<Secret>, Error> {
         Ok(match (self.password.clone(), &self.password_file, &self.password_command) {
             (Some(_), _, Some(_)) => {
                 return Err(invalid("a password has both a file and a command".to_owned()));
@@ -121,24 +122,25 @@ impl Resolver {
     }
 
     fn add_tls(&self, store: &mut Store, prefixes: &[&str]) -> Result<(), Error> {
-        let options = file_options(store);
+        let options = tls_file_option_names(store);
         let is_plain = asks_for_clear_text(store);
         let files = [("cacert", &self.cacert), ("cert", &self.cert), ("key", &self.key)];
         for (index, (name, flag)) in files.into_iter().enumerate() {
             let option = options.get(index);
-            let is_open = !is_plain && option.is_none_or(|option| !has_any(store, &[option]));
+            let is_open =
+                !is_plain && option.is_none_or(|option| !has_any_option(store, &[option]));
             let flag = flag.clone().map(|file| (format!("--{name}"), file));
-            let exported = || self.exported_file(prefixes, name).filter(|_| is_open);
+            let exported = || self.tls_file_from_env(prefixes, name).filter(|_| is_open);
             if let Some((origin, file)) = flag.or_else(exported) {
-                store.set_option(option.ok_or_else(|| no_effect(&origin, store))?, file);
-                require_tls(store);
+                store.set_option(option.ok_or_else(|| no_effect_error(&origin, store))?, file);
+                enable_verified_tls(store);
             }
         }
         Ok(())
     }
 
     /// Also returns the name of the variable.
-    fn exported_file(&self, prefixes: &[&str], name: &str) -> Option<(String, PathBuf)> {
+    fn tls_file_from_env(&self, prefixes: &[&str], name: &str) -> Option<(String, PathBuf)> {
         prefixes.iter().find_map(|prefix| {
             let variable = format!("{prefix}_{}", name.to_uppercase());
             let value = self.variables.get(&variable)?;
@@ -149,7 +151,7 @@ impl Resolver {
 }
 
 /// Returns the engine's names for the CA, the client certificate and its key, as far as it has any.
-fn file_options(store: &Store) -> &'static [&'static str] {
+fn tls_file_option_names(store: &Store) -> &'static [&'static str] {
     match store.scheme.split('+').next().unwrap_or_default() {
         _ if store.is_unix_socket() => &[],
         "etcd" | "etcds" => &["cacert", "cert", "key"],
@@ -172,12 +174,12 @@ fn asks_for_clear_text(store: &Store) -> bool {
         ("security.protocol", "sasl_plaintext"),
     ];
     store.is_unix_socket()
-        || CLEAR_TEXT_SETTINGS.iter().any(|(option, value)| has_value(store, option, value))
+        || CLEAR_TEXT_SETTINGS.iter().any(|(option, value)| has_option_value(store, option, value))
 }
 
 /// Rules out clear text and an unverified server. On NATS, any of the files does that.
-fn require_tls(store: &mut Store) {
-    let is = |option, value| has_value(store, option, value);
+fn enable_verified_tls(store: &mut Store) {
+    let is = |option, value| has_option_value(store, option, value);
     match store.scheme.split('+').next().unwrap_or_default() {
         plain @ ("etcd" | "redis" | "valkey" | "amqp") => store.scheme.insert(plain.len(), 's'),
         "postgres" | "postgresql" if !is("sslmode", "verify-ca") => {
@@ -192,15 +194,15 @@ fn require_tls(store: &mut Store) {
     }
 }
 
-fn has_value(store: &Store, option: &str, value: &str) -> bool {
+fn has_option_value(store: &Store, option: &str, value: &str) -> bool {
     store.option(option).is_some_and(|own| own.eq_ignore_ascii_case(value))
 }
 
-fn has_any(store: &Store, options: &[&str]) -> bool {
+fn has_any_option(store: &Store, options: &[&str]) -> bool {
     options.iter().any(|option| store.option(option).is_some())
 }
 
-fn no_effect(option: &str, store: &Store) -> Error {
+fn no_effect_error(option: &str, store: &Store) -> Error {
     let socket = if store.is_unix_socket() { " at a Unix socket" } else { "" };
     invalid(format!("{option} has no effect on `{}:`{socket} ({})", store.scheme, store.origin))
         .with_hint("remove it, or name the store that it is meant for")

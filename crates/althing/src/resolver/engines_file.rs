@@ -110,7 +110,7 @@ impl EnginesFile {
         let password_file = self.path_setting(name, "password-file")?;
         let flags = Resolver {
             user: self.setting(name, "user").map(str::to_owned),
-            password: password_file.as_deref().map(first_line).transpose()?,
+            password: password_file.as_deref().map(read_first_line).transpose()?,
             password_file,
             password_command: self.setting(name, "password-command").map(str::to_owned),
             cacert: self.path_setting(name, "cacert")?,
@@ -203,7 +203,7 @@ fn check_engine(name: &str, engine: &Item) -> Result<(), String> {
     engine.get("url").map(drop).ok_or_else(|| format!("[engines.{name}] needs a url"))
 }
 
-pub(super) fn first_line(path: &Path) -> Result<String, Error> {
+pub(super) fn read_first_line(path: &Path) -> Result<String, Error> {
     let text = read_text(path).map_err(|error| read_error(path, error))?;
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }

@@ -29,10 +29,10 @@ pub fn translate_url(text: &str) -> Result<String, Error> {
     }
 
     let written_scheme = scheme.to_lowercase();
-    let mut scheme = own_scheme(&written_scheme);
+    let mut scheme = translate_scheme(&written_scheme);
     let mut location = location.to_owned();
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
-    let mut options = Vec::from_iter(pairs.filter_map(|pair| own_option(scheme, pair)));
+    let mut options = Vec::from_iter(pairs.filter_map(|pair| translate_option(scheme, pair)));
 
     if scheme == "unix" {
         let address = location.strip_prefix("//").unwrap_or(&location);
@@ -55,7 +55,7 @@ pub fn translate_url(text: &str) -> Result<String, Error> {
 }
 
 /// Leaves out the driver, as in `postgresql+psycopg`.
-fn own_scheme(scheme: &str) -> &str {
+fn translate_scheme(scheme: &str) -> &str {
     let (database, driver) = scheme.split_once('+').unwrap_or((scheme, ""));
     match (database, driver) {
         // The engine knows it, and the command has always shown it as it is written.
@@ -69,7 +69,7 @@ fn own_scheme(scheme: &str) -> &str {
 }
 
 /// Returns `None` for an option that concerns only the application's own client.
-fn own_option(scheme: &str, pair: &str) -> Option<String> {
+fn translate_option(scheme: &str, pair: &str) -> Option<String> {
     let (name, value) = pair.split_at(pair.find('=').unwrap_or(pair.len()));
     let is_of_redis_py = (is_redis(scheme) || scheme == "unix") && REDIS_PY_OPTIONS.contains(&name);
 

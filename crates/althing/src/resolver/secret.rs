@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::engines_file::first_line;
+use super::engines_file::read_first_line;
 use crate::{Error, PasswordSource};
 
 #[derive(Clone)]
@@ -15,7 +15,7 @@ pub(super) enum Secret {
 
 impl Secret {
     pub(super) fn read(path: &Path) -> Result<Self, Error> {
-        Ok(Self::of_file(first_line(path)?, path))
+        Ok(Self::of_file(read_first_line(path)?, path))
     }
 
     /// A pipe cannot be read again.

@@ -127,7 +127,7 @@ impl Store {
 
     /// Returns the URL for [`Althing::connect`](crate::Althing::connect) in this process.
     pub fn secret_url(&self) -> String {
-        let url = self.format(self.login(), &self.location, |_| true);
+        let url = self.format_url(self.login(), &self.location, |_| true);
         match self.password.as_ref().and_then(Secret::source) {
             Some(source) if PasswordSource::suits(&self.scheme) => source.attach(&url),
             _ => url,
@@ -142,12 +142,12 @@ impl Store {
         let is_public = |name: &str| {
             !SECRET_OPTION_SUFFIXES.iter().any(|end| name.to_lowercase().ends_with(end))
         };
-        self.format((user, None), &self.absolute_location(), is_public)
+        self.format_url((user, None), &self.absolute_location(), is_public)
     }
 
     /// Returns what tells it from other stores: its URL without the login and most options.
     pub fn address(&self) -> String {
-        self.format((None, None), &self.absolute_location(), |name| {
+        self.format_url((None, None), &self.absolute_location(), |name| {
             NAMESPACE_OPTIONS.contains(&name)
         })
     }
@@ -207,7 +207,7 @@ impl Store {
         }
     }
 
-    fn format(
+    fn format_url(
         &self,
         login: (Option<&str>, Option<&str>),
         location: &str,

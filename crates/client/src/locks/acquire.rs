@@ -185,7 +185,7 @@ impl Acquire {
         resource: &Resource,
         last_error: &LastError,
     ) -> Result<Guard, Error> {
-        let acquired = pin!(self.queue_and_wait(resource, last_error));
+        let acquired = pin!(self.enqueue_and_wait(resource, last_error));
         let Some(owner) = &self.owner else { return acquired.await };
 
         let shared = self.context.owners().slot(resource, owner);
@@ -196,7 +196,7 @@ impl Acquire {
 
     /// Joins the wait queue and waits for admission. A waiting request retries while the engine is
     /// unreachable or full. If its claim is lost before admission, it rejoins at the end.
-    async fn queue_and_wait(
+    async fn enqueue_and_wait(
         &self,
         resource: &Resource,
         last_error: &LastError,

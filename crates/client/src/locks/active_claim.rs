@@ -122,7 +122,7 @@ impl ActiveClaim {
         if !position.is_admitted(self.own.claim.access) {
             // Boxing keeps the future of the uncontended path small.
             position = self
-                .recording_age(position.token, self.wait_for_admission(position))
+                .await_and_record_age(position.token, self.wait_for_admission(position))
                 .boxed()
                 .await?;
         }
@@ -138,7 +138,11 @@ impl ActiveClaim {
 
     /// Awaits `wait`. After a long wait it records the claim's age in the engine, for `althing
     /// doctor`.
-    pub(crate) async fn recording_age<T>(&self, token: Token, wait: impl Future<Output = T>) -> T {
+    pub(crate) async fn await_and_record_age<T>(
+        &self,
+        token: Token,
+        wait: impl Future<Output = T>,
+    ) -> T {
         const LONG_WAIT: Duration = Duration::from_secs(5);
         let start = clock::now();
 
@@ -376,7 +380,7 @@ impl Drop for ActiveClaim {
 
         session.track_pending_release(&own.claim);
         let removal = context.removals().begin(&own.claim.line);
-        background::spawn(&home, async move {
+        background::spawn_with_fallback(&home, async move {
             let _removal = removal;
             let claim = &own.claim;
             if let Some(pending_enter) = pending_enter {

@@ -113,7 +113,7 @@ impl Arrive {
         let passed = guard.run(async {
             let last_error = LastError::recording();
             let opened = self.wait_until_open(resource, &mut watch, guard.token(), &last_error);
-            let opened = guard.active_claim().recording_age(guard.token(), opened);
+            let opened = guard.active_claim().await_and_record_age(guard.token(), opened);
 
             let last = match self.wait_policy {
                 WaitPolicy::Forever | WaitPolicy::NoWait => opened.await?,

@@ -66,7 +66,7 @@ impl OwnClaims {
 
     /// Returns those of the server's claims that this client has made and no longer uses. No new
     /// claim gets one of their IDs, unless [`Self::allow_id_reuse`] gets its [`StrayClaim`].
-    pub(crate) fn find_strays(&mut self, mut stored: Vec<Claim>) -> Vec<StrayClaim> {
+    pub(crate) fn find_and_block_strays(&mut self, mut stored: Vec<Claim>) -> Vec<StrayClaim> {
         let in_use: Vec<_> = self.in_use.iter().filter_map(Weak::upgrade).collect();
         let in_use: BTreeSet<_> =
             in_use.iter().map(|own| (own.claim.id, &own.claim.line)).collect();
@@ -157,7 +157,7 @@ mod tests {
         let finished = claims.add(claim).claim.id;
         claims.recycle_id(finished);
         let stored = [waiting.claim.id, finished, ClaimId::random()].map(claim);
-        let strays = claims.find_strays(stored.into());
+        let strays = claims.find_and_block_strays(stored.into());
         assert_eq!(strays.iter().map(|stray| stray.claim.id).collect::<Vec<_>>(), [finished]);
         assert_ne!(claims.add(claim).claim.id, finished);
         claims.allow_id_reuse(&strays[0]);

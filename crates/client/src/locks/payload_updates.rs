@@ -7,7 +7,7 @@ use althing_engine_api::clock;
 use althing_engine_api::engine::{Claim, Engine};
 use althing_engine_api::sync::Mutex;
 
-use super::reconcile::REQUEST_DELAY_MAX;
+use super::reconcile::LATE_ARRIVAL_WINDOW;
 
 /// The latest payloads of claims with an earlier update of unknown outcome. That update may still
 /// arrive and overwrite the latest payload, so the latest is resent after each renewal.
@@ -30,7 +30,7 @@ impl PendingUpdates {
         let earlier = updates.iter().position(|update| update.claim.id == claim.id);
         let earlier = earlier.map(|position| updates.swap_remove(position).until);
 
-        let until = if may_arrive { Some(clock::now() + REQUEST_DELAY_MAX) } else { earlier };
+        let until = if may_arrive { Some(clock::now() + LATE_ARRIVAL_WINDOW) } else { earlier };
         if let Some(until) = until {
             updates.push(PendingUpdate { claim: claim.clone(), payload: payload.to_vec(), until });
         }
@@ -73,7 +73,7 @@ impl PendingUpdates {
 
         let now = clock::now();
         match was_there {
-            None => updates[position].until = now + REQUEST_DELAY_MAX,
+            None => updates[position].until = now + LATE_ARRIVAL_WINDOW,
             Some(true) if updates[position].payload != update.payload => {
                 return Some(updates[position].clone());
             }

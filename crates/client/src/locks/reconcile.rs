@@ -41,9 +41,9 @@ impl Reconciler {
     }
 
     /// Removes this claim after each renewal until the engine confirms. If an `enter` request
-    /// `may_arrive` late, the removals continue for [`REQUEST_DELAY_MAX`].
+    /// `may_arrive` late, the removals continue for [`LATE_ARRIVAL_WINDOW`].
     pub(crate) fn remove_eventually(&self, claim: &Arc<Claim>, may_arrive: bool) {
-        let until = if may_arrive { clock::now() + REQUEST_DELAY_MAX } else { Duration::ZERO };
+        let until = if may_arrive { clock::now() + LATE_ARRIVAL_WINDOW } else { Duration::ZERO };
         self.abandoned.claims.lock().push((claim.clone(), until));
     }
 
@@ -56,7 +56,7 @@ impl Reconciler {
     ///
     /// # Errors
     /// The server has not confirmed a held claim, so the renewal must not count.
-    pub(crate) async fn confirm_claims(
+    pub(crate) async fn reconcile_claims(
         &self,
         engine: &Arc<dyn Engine>,
         lease: &Lease,
@@ -69,7 +69,7 @@ impl Reconciler {
             Ok(Some(stored)) => stored,
             Err(error) if error.is_transient() && !held.is_empty() => return Err(error),
             Ok(None) | Err(_) => {
-                self.look_up_in_background(engine.clone(), held);
+                self.mark_missing_in_background(engine.clone(), held);
                 return Ok(());
             }
         };
@@ -78,15 +78,15 @@ impl Reconciler {
         held.retain(|own| !found.contains(&(own.claim.id, &own.claim.line)));
         self.remove_strays_in_background(engine.clone(), stored);
         // etcd's list can lag behind a write that it has acknowledged.
-        mark_missing(&**engine, held).await
+        mark_missing_as_removed(&**engine, held).await
     }
 
     /// Looks up each held claim, outside of the renewal: that can take longer than a renewal may.
-    fn look_up_in_background(&self, engine: Arc<dyn Engine>, held: Vec<Arc<OwnClaim>>) {
+    fn mark_missing_in_background(&self, engine: Arc<dyn Engine>, held: Vec<Arc<OwnClaim>>) {
         let Ok(turn) = self.follow_up.clone().try_lock_owned() else { return };
         althing_spawn::task(async move {
             let _turn = turn;
-            if let Err(error) = mark_missing(&*engine, held).await {
+            if let Err(error) = mark_missing_as_removed(&*engine, held).await {
                 logging::debug!(%error, "failed to look up a held claim");
             }
         });
@@ -95,7 +95,7 @@ impl Reconciler {
     fn remove_strays_in_background(&self, engine: Arc<dyn Engine>, stored: Vec<Claim>) {
         let Ok(turn) = self.follow_up.clone().try_lock_owned() else { return };
 
-        let strays = self.own_claims().find_strays(stored);
+        let strays = self.own_claims().find_and_block_strays(stored);
         let own = self.own.clone();
 
         althing_spawn::task(async move {
@@ -112,7 +112,7 @@ impl Reconciler {
     }
 
     /// Starts the repairs of requests whose outcome is unknown.
-    pub(crate) fn on_renewal(&self, engine: &Arc<dyn Engine>) {
+    pub(crate) fn spawn_pending_repairs(&self, engine: &Arc<dyn Engine>) {
         if !self.abandoned.claims.lock().is_empty() {
             althing_spawn::task(self.abandoned.clone().remove_all(engine.clone()));
         }
@@ -123,7 +123,10 @@ impl Reconciler {
 }
 
 /// Looks up each claim, and marks the missing ones as removed.
-async fn mark_missing(engine: &dyn Engine, claims: Vec<Arc<OwnClaim>>) -> Result<(), Error> {
+async fn mark_missing_as_removed(
+    engine: &dyn Engine,
+    claims: Vec<Arc<OwnClaim>>,
+) -> Result<(), Error> {
     for own in claims {
         // A release can begin at any time.
         if own.is_held() && engine.position(&own.claim).await?.is_none() && own.is_held() {
@@ -142,7 +145,7 @@ struct AbandonedClaims {
 }
 
 /// The assumed maximum time that a network or server delays a request.
-pub(crate) const REQUEST_DELAY_MAX: Duration = Duration::from_secs(900);
+pub(crate) const LATE_ARRIVAL_WINDOW: Duration = Duration::from_secs(900);
 
 impl AbandonedClaims {
     /// Removes all abandoned claims from the engine, and forgets those that cannot reappear.

@@ -24,10 +24,10 @@ type Key = (Resource, u64);
 
 impl PendingRemovals {
     /// Tracks a removal until the result is dropped.
-    pub(crate) fn begin(&self, resource: &Resource) -> Removal {
+    pub(crate) fn begin(&self, resource: &Resource) -> RemovalGuard {
         let key = (resource.clone(), self.next_number.fetch_add(1, Ordering::Relaxed));
         self.unfinished.send_if_modified(|keys| keys.insert(key.clone()));
-        Removal { unfinished: self.unfinished.clone(), key }
+        RemovalGuard { unfinished: self.unfinished.clone(), key }
     }
 
     /// Returns the removals from `resource` that a request sent now can overtake, if any.
@@ -38,12 +38,12 @@ impl PendingRemovals {
     }
 }
 
-pub(crate) struct Removal {
+pub(crate) struct RemovalGuard {
     unfinished: watch::Sender<BTreeSet<Key>>,
     key: Key,
 }
 
-impl Drop for Removal {
+impl Drop for RemovalGuard {
     fn drop(&mut self) {
         self.unfinished.send_if_modified(|keys| keys.remove(&self.key));
     }

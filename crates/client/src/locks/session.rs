@@ -260,7 +260,7 @@ impl Drop for Session {
         let engine = self.engine.clone();
         let lease = self.lease.clone();
         let term = self.term();
-        background::spawn(&self.runtime, async move {
+        background::spawn_with_fallback(&self.runtime, async move {
             revoke_with_retries(&*engine, &lease, term).await
         });
     }
@@ -277,7 +277,7 @@ async fn renew_until_lost(
     state: watch::Sender<LeaseState>,
     reconciler: Reconciler,
 ) {
-    let renew = async |sent| (sent, renew_with_claims(&engine, &lease, &reconciler).await);
+    let renew = async |sent| (sent, renew_and_reconcile(&engine, &lease, &reconciler).await);
     let mut renewals = FuturesUnordered::new();
     let mut next_renewal = state.borrow().term.renew_at();
 
@@ -300,7 +300,7 @@ async fn renew_until_lost(
                     observe::record_renewal(true);
                     renewals.clear();
                     next_renewal = state.borrow().term.renew_at();
-                    reconciler.on_renewal(&engine);
+                    reconciler.spawn_pending_repairs(&engine);
                 }
                 Ok(false) => break Loss::LeaseEnded,
                 Err(error) => {
@@ -317,14 +317,14 @@ async fn renew_until_lost(
 }
 
 /// Renews a lease and confirms its claims. Returns `false` if the lease has ended.
-async fn renew_with_claims(
+async fn renew_and_reconcile(
     engine: &Arc<dyn Engine>,
     lease: &Lease,
     reconciler: &Reconciler,
 ) -> Result<bool, Error> {
     let is_renewed = engine.renew(lease).await?;
     if is_renewed {
-        reconciler.confirm_claims(engine, lease).await?;
+        reconciler.reconcile_claims(engine, lease).await?;
     }
     Ok(is_renewed)
 }

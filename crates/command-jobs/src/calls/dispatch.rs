@@ -12,7 +12,7 @@ use futures_util::FutureExt as _;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::processes::Processes;
+use super::processes::ProcessPool;
 use super::protocol::{AttemptResult, Completion, Outcome, Payload};
 use super::{CallJob, Calls, RemoteHost, Ticket};
 use crate::protocol::AttemptError;
@@ -25,7 +25,7 @@ type Output = Option<Payload>;
 
 /// Where calls run.
 pub(crate) enum CallSite {
-    Here(Arc<Processes>),
+    Here(Arc<ProcessPool>),
     Linked(Arc<RemoteHost>),
 }
 
@@ -44,8 +44,9 @@ pub(crate) async fn dispatch(
     let stop = calls.stop.clone().cancelled_owned();
     // The worker runs as a Tokio task, on the threads of its calls. The end of one call then starts
     // the next without waking another thread.
-    let work =
-        althing_spawn::task(worker.run_until(stop, move |task| dispatcher.clone().run(task)));
+    let work = althing_spawn::task(
+        worker.run_until(stop, move |task| dispatcher.clone().handle_task(task)),
+    );
     work.await.expect("the worker does not panic")
 }
 
@@ -57,7 +58,7 @@ struct Dispatcher {
 }
 
 impl Dispatcher {
-    async fn run(self: Arc<Self>, task: Task<Ticket>) -> Result<Output, Failed<Output>> {
+    async fn handle_task(self: Arc<Self>, task: Task<Ticket>) -> Result<Output, Failed<Output>> {
         let Calls { table, settings, .. } = &*self.calls;
         let Ticket { run, number, .. } = task.input;
         if run != Some(settings.run) {
@@ -68,7 +69,7 @@ impl Dispatcher {
             let execution = althing_spawn::task(self.clone().execute(number, call, unwanted));
             execution.map(|joined| joined.unwrap_or(Err(AttemptError::Stopped))).boxed().shared()
         };
-        let Some(execution) = table.execute(number, start) else { return Ok(None) };
+        let Some(execution) = table.get_or_start_execution(number, start) else { return Ok(None) };
 
         match execution.await {
             Ok(Completion::Ended(Outcome { failure: Some(reason), .. })) => Err(reason.into()),
@@ -99,7 +100,7 @@ impl Dispatcher {
         unwanted: CancellationToken,
     ) -> AttemptResult {
         let Calls { table, settings, stop, .. } = &*self.calls;
-        let _listed = self.member.tasks.add(self.id, number + 1);
+        let _listed = self.member.tasks.occupy_slot(self.id, number + 1);
         let call = unwanted.run_until_cancelled(self.run_at_site(number, call));
         let verdict = stop.run_until_cancelled(call).await.flatten();
 
@@ -127,7 +128,7 @@ impl Dispatcher {
         if *is_lacking
             && !machine_states
                 .available_soon()
-                .is_subset(&table.add_lacking(number, &self.member.name))
+                .is_subset(&table.add_unfit_machine(number, &self.member.name))
         {
             return Err(AttemptError::Busy);
         }
@@ -136,7 +137,7 @@ impl Dispatcher {
             let folder = self.calls.folder().to_owned();
             let files = parcel.files.clone();
             althing_process::blocking(move || {
-                keep_files(&files, &folder, &kept).map_err(|error| {
+                persist_result_files(&files, &folder, &kept).map_err(|error| {
                     AttemptError::OfSubmitter(format!(
                         "cannot keep its result in {kept:?}: {error}"
                     ))
@@ -150,7 +151,7 @@ impl Dispatcher {
 
 /// Links or copies the `files` of a result into the folder `kept`. If a crash loses a name there,
 /// only its call runs again, so the folder needs no sync.
-fn keep_files(files: &[String], folder: &Path, kept: &Path) -> io::Result<()> {
+fn persist_result_files(files: &[String], folder: &Path, kept: &Path) -> io::Result<()> {
     crate::scratch::create_own_folder(kept)?;
     for name in files {
         let from = folder.join(name);

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::processes::Processes;
+use super::processes::ProcessPool;
 use super::protocol::{Completion, Payload, Request, names_as_roots, paths_inside, remove};
 use super::{Interpreter, POLL_INTERVAL, host_name, meeting_name};
 use crate::Warn;
@@ -98,7 +98,7 @@ impl Host {
 
     /// Works until the link ends. Returns the reason if this machine cannot run the calls.
     async fn serve(&self, link: Link) -> Option<String> {
-        let mut control = self.stop.run_until_cancelled(link.accept()).await?.ok()?;
+        let mut control = self.stop.run_until_cancelled(link.accept_stream()).await?.ok()?;
         let Ok(Request::Start { version, silence, slots }) = wire::receive(&mut control).await
         else {
             return None;
@@ -117,7 +117,7 @@ impl Host {
 
         let mut answers = JoinSet::new();
         let accept = async {
-            while let Ok(stream) = link.accept().await {
+            while let Ok(stream) = link.accept_stream().await {
                 while answers.try_join_next().is_some() {}
                 answers.spawn_boxed(visit.clone().answer_request(stream));
             }
@@ -138,8 +138,8 @@ impl Host {
             return Err(format!("it has {own}, and the submitter {version}"));
         }
 
-        let scratch = ScratchFolder::new(&std::env::temp_dir()).map_err(disk_full_error)?;
-        let processes = Processes::new(&self.interpreter, &scratch.path, count);
+        let scratch = ScratchFolder::new(&std::env::temp_dir()).map_err(temp_folder_error)?;
+        let processes = ProcessPool::new(&self.interpreter, &scratch.path, count);
         Ok(SubmitterSession {
             processes,
             scratch,
@@ -166,7 +166,7 @@ impl Host {
 
 /// The work for one submitter.
 struct SubmitterSession {
-    processes: Processes,
+    processes: ProcessPool,
     scratch: ScratchFolder,
     stop: CancellationToken,
     refusal: OnceLock<String>,
@@ -176,7 +176,7 @@ impl SubmitterSession {
     async fn answer_request(self: Arc<Self>, mut stream: Stream) -> Result<(), AttemptError> {
         match wire::receive(&mut stream).await? {
             Request::Store(name) => self.receive_value(name, &mut stream).await?,
-            Request::Run(call) => self.run(&call, &mut stream).await?,
+            Request::Run(call) => self.run_call(&call, &mut stream).await?,
             Request::Forget(names) => {
                 return paths_inside(&self.scratch.path, &names).map(|paths| remove(&paths));
             }
@@ -204,16 +204,16 @@ impl SubmitterSession {
                     AttemptError::OfTask(format!("the submitter cannot read {why}"))
                 }
                 TransferError::Unwritable(_, error) => {
-                    AttemptError::OfMachine(disk_full_error(error))
+                    AttemptError::OfMachine(temp_folder_error(error))
                 }
             },
         );
 
-        self.note_refusal(&stored);
+        self.record_machine_error(&stored);
         Ok(wire::send(stream, stored).await?)
     }
 
-    async fn run(&self, call: &Payload, stream: &mut Stream) -> Result<(), AttemptError> {
+    async fn run_call(&self, call: &Payload, stream: &mut Stream) -> Result<(), AttemptError> {
         let verdict = tokio::select! {
             biased;
             () = self.stop.cancelled() => Err(AttemptError::Stopped),
@@ -221,7 +221,7 @@ impl SubmitterSession {
             verdict = self.processes.run(call) => verdict,
         };
 
-        self.note_refusal(&verdict);
+        self.record_machine_error(&verdict);
         wire::send(stream, &verdict).await?;
 
         if let Ok(Completion::Ended(outcome)) = &verdict
@@ -234,14 +234,14 @@ impl SubmitterSession {
         Ok(())
     }
 
-    fn note_refusal<T>(&self, result: &Result<T, AttemptError>) {
+    fn record_machine_error<T>(&self, result: &Result<T, AttemptError>) {
         if let Err(AttemptError::OfMachine(reason)) = result {
             self.refusal.get_or_init(|| reason.clone());
         }
     }
 }
 
-fn disk_full_error(error: io::Error) -> String {
+fn temp_folder_error(error: io::Error) -> String {
     let folder = std::env::temp_dir();
     format!("cannot write to {folder:?}: {error} (set TMPDIR to a folder with room)")
 }

@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::dispatch::{CallSite, dispatch};
 pub use self::host::Host;
-use self::processes::Processes;
+use self::processes::ProcessPool;
 pub use self::protocol::Payload;
 use self::remote::RemoteHost;
 pub use self::table::{Answer, Table};
@@ -127,13 +127,14 @@ impl Calls {
         };
 
         let Settings { lease, warn, .. } = self.settings;
-        let pool = Pool::of(client, self.clone(), &status, &self.machine_states, lease, warn);
+        let pool =
+            Pool::for_task_kind(client, self.clone(), &status, &self.machine_states, lease, warn);
 
         let here = async {
             if slots > 0 {
                 self.work_here(client, &status, slots).await?;
             }
-            self.stop.run_until_cancelled(self.watch_machines()).await.map_or(Ok(()), Err)
+            self.stop.run_until_cancelled(self.wait_until_no_machines()).await.map_or(Ok(()), Err)
         };
 
         let follow = async {
@@ -151,11 +152,11 @@ impl Calls {
         slots: u32,
     ) -> Result<(), Error> {
         let Settings { interpreter, warn, .. } = &self.settings;
-        let processes = Arc::new(Processes::new(interpreter, self.folder(), slots));
+        let processes = Arc::new(ProcessPool::new(interpreter, self.folder(), slots));
         let worker = Worker::new(slots).grace(Duration::ZERO);
         let member = MachineWorker::new(client, &host_name(), worker, &Arc::default(), *warn);
 
-        let _working = self.machine_states.count_link(&member.name);
+        let _working = self.machine_states.register_link(&member.name);
         let site = CallSite::Here(processes.clone());
         let result = tokio::select! {
             biased;
@@ -179,7 +180,7 @@ impl Calls {
     }
 
     /// Returns when no machine can come any more.
-    async fn watch_machines(&self) -> Error {
+    async fn wait_until_no_machines(&self) -> Error {
         let name = &self.settings.name;
         let mut waits_since = Some(Instant::now());
         loop {

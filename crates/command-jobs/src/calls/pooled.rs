@@ -58,7 +58,7 @@ impl PreparedMachine for HostOfCalls<'_> {
         Box::pin(async move {
             tokio::select! {
                 result = dispatch(self.calls, member, job, site) => result,
-                never = self.remote.forget_deleted() => match never {},
+                never = self.remote.propagate_deletions() => match never {},
             }
         })
     }

@@ -29,7 +29,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 const THREAD_LIMIT_VARIABLES: [&str; 3] =
     ["OMP_NUM_THREADS", "VECLIB_MAXIMUM_THREADS", "NUMBA_NUM_THREADS"];
 
-pub(crate) struct Processes {
+pub(crate) struct ProcessPool {
     command: Vec<PathBuf>,
     slots: u32,
     free: Semaphore,
@@ -46,7 +46,7 @@ struct Process {
     exiting: TaskTracker,
 }
 
-impl Processes {
+impl ProcessPool {
     pub(super) fn new(interpreter: &Interpreter, folder: &Path, slots: u32) -> Self {
         Self {
             command: [&interpreter.command[..], &[folder.to_owned()]].concat(),

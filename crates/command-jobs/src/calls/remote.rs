@@ -20,7 +20,7 @@ use crate::protocol::{AttemptError, HostCapacity};
 use crate::worker::{HostContact, with_background};
 
 /// The interval at which a host learns which files it needs no longer.
-const FORGET_INTERVAL: Duration = Duration::from_secs(1);
+const DELETION_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct RemoteHost {
     pub(crate) contact: HostContact,
@@ -39,7 +39,7 @@ impl RemoteHost {
         let version = calls.settings.interpreter.version.clone();
         let silence = calls.settings.lease;
 
-        let mut control = link.open().await?;
+        let mut control = link.open_stream().await?;
         wire::send(&mut control, Request::Start { version, silence, slots }).await?;
         let ready = HostContact::wait_until_ready(&mut control).await?;
         link.set_silence_limit(silence);
@@ -50,14 +50,14 @@ impl RemoteHost {
     }
 
     /// Has the host delete the files that are deleted here.
-    pub(crate) async fn forget_deleted(&self) -> Infallible {
+    pub(crate) async fn propagate_deletions(&self) -> Infallible {
         loop {
-            tokio::time::sleep(FORGET_INTERVAL).await;
+            tokio::time::sleep(DELETION_SYNC_INTERVAL).await;
             let is_deleted = |name: &String, _: &mut _| !self.folder.join(name).exists();
             let names =
                 Vec::from_iter(self.sent.lock().extract_if(.., is_deleted).map(|entry| entry.0));
             if !names.is_empty()
-                && let Ok(mut stream) = self.contact.link.open().await
+                && let Ok(mut stream) = self.contact.link.open_stream().await
                 && wire::send(&mut stream, Request::Forget(names)).await.is_ok()
             {
                 // Closing the stream first could discard the request.
@@ -69,7 +69,7 @@ impl RemoteHost {
     /// Cancelling ends the call.
     pub(super) async fn run(&self, call: Payload) -> AttemptResult {
         match self.send_call_and_wait(call).await {
-            Err(AttemptError::Lost) if self.contact.has_crashed().await => {
+            Err(AttemptError::Lost) if self.contact.close_and_check_crashed().await => {
                 Ok(Completion::Crashed("its worker is gone".to_owned()))
             }
             verdict => verdict,
@@ -82,7 +82,7 @@ impl RemoteHost {
             is_sent.get_or_try_init(|| self.upload_value(name)).await?;
         }
 
-        let mut stream = self.contact.link.open().await?;
+        let mut stream = self.contact.link.open_stream().await?;
         wire::send(&mut stream, Request::Run(call)).await?;
         let ran = wire::receive::<AttemptResult>(&mut stream).await??;
 
@@ -108,7 +108,7 @@ impl RemoteHost {
     }
 
     async fn upload_value(&self, name: &str) -> Result<(), AttemptError> {
-        let (mut from, mut to) = tokio::io::split(self.contact.link.open().await?);
+        let (mut from, mut to) = tokio::io::split(self.contact.link.open_stream().await?);
         wire::send(&mut to, Request::Store(name.to_owned())).await?;
         let roots = names_as_roots(&[name.to_owned()]);
         // The host notices any fault of the sending, and names it.

@@ -69,7 +69,7 @@ impl Table {
     }
 
     /// Returns the execution of a call, or `None` if the call is withdrawn or answered.
-    pub(super) fn execute(
+    pub(super) fn get_or_start_execution(
         &self,
         number: u64,
         start: impl FnOnce(Payload, CancellationToken) -> Execution,
@@ -95,7 +95,7 @@ impl Table {
     }
 
     /// Returns all machines that cannot start a call, with this one.
-    pub(super) fn add_lacking(&self, number: u64, machine: &str) -> BTreeSet<String> {
+    pub(super) fn add_unfit_machine(&self, number: u64, machine: &str) -> BTreeSet<String> {
         let mut entries = self.entries.lock();
         let Some(entry) = entries.get_mut(&number) else { return BTreeSet::new() };
         entry.lacking.insert(machine.to_owned());

@@ -16,11 +16,11 @@ use crate::stored::{Input, input_text};
 /// only lets the results come in the order of the line.
 const READ_AHEAD_TIME: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
 /// The number of new inputs that can come before the stored ones have.
-const NEW_AHEAD_MAX: usize = 1_000_000;
+const NEW_INPUTS_AHEAD_MAX: usize = 1_000_000;
 
 /// The stored tasks whose inputs a line must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Demand {
+pub enum RequiredTasks {
     Nothing,
     /// Those without a result, because a user who has removed an input does not expect it to run.
     Unfinished,
@@ -29,7 +29,7 @@ pub enum Demand {
     All,
 }
 
-impl Demand {
+impl RequiredTasks {
     pub(super) fn includes(self, task: &Task) -> bool {
         match self {
             Self::Nothing => false,
@@ -43,17 +43,17 @@ impl History {
     /// Returns the stored inputs followed by the new ones of `line`, and the order of the results.
     /// With `keeps_absent`, the order also has the tasks of an interrupted job that the line lacks.
     #[compile_once]
-    pub async fn arrange(
+    pub async fn merge_inputs(
         self,
         line: Inputs,
-        demand: Demand,
+        demand: RequiredTasks,
         keeps_absent: bool,
     ) -> Result<(Inputs, Order), Invalid> {
         let mut line = line.fuse().boxed();
         let lists_done = keeps_absent && !self.has_finished;
         let mut matcher = InputMatcher::new(self, demand);
         let (indices, new) = matcher.index_first_inputs(&mut line).await?;
-        matcher.require_demanded()?;
+        matcher.check_required_tasks()?;
 
         // A command such as `gzip` takes its input away, so the line of an interrupted job lacks
         // the first tasks.
@@ -62,15 +62,15 @@ impl History {
         let last = indices.iter().copied().filter(|index| *index < stored).max().unwrap_or(0);
         let mut lister =
             ResultOrder { is_listed: vec![false; stored as usize], matcher, lists_done, sender };
-        lister.list_absent(last);
-        indices.into_iter().for_each(|index| lister.list(index));
+        lister.enqueue_absent(last);
+        indices.into_iter().for_each(|index| lister.enqueue(index));
 
         let state = (lister, 0, new.into_iter(), line);
         let inputs = stream::try_unfold(state, |(mut lister, at, mut new, mut line)| async move {
             let known = lister.matcher.tasks.get(at).map(Task::decode).or_else(|| new.next());
             let input = match known {
                 Some(input) => Some(input),
-                None => lister.next_new(&mut line).await?,
+                None => lister.next_new_input(&mut line).await?,
             };
             Ok(input.map(|input| (input, (lister, at + 1, new, line))))
         });
@@ -82,7 +82,7 @@ struct InputMatcher {
     name: String,
     tasks: Vec<Task>,
     has_finished: bool,
-    demand: Demand,
+    demand: RequiredTasks,
     /// The indices of the tasks that count, sorted by their inputs.
     sorted: Vec<usize>,
     /// How often the line has had an input, at its first position in `sorted`.
@@ -94,7 +94,7 @@ struct InputMatcher {
 }
 
 impl InputMatcher {
-    fn new(History { name, tasks, has_finished, .. }: History, demand: Demand) -> Self {
+    fn new(History { name, tasks, has_finished, .. }: History, demand: RequiredTasks) -> Self {
         let mut sorted =
             Vec::from_iter((0..tasks.len()).filter(|at| tasks[*at].state != State::Retired));
         sorted.sort_by_key(|index| &tasks[*index].input);
@@ -120,7 +120,7 @@ impl InputMatcher {
         let mut new = Vec::new();
         let deadline = Instant::now() + READ_AHEAD_TIME.1;
 
-        while new.len() < NEW_AHEAD_MAX {
+        while new.len() < NEW_INPUTS_AHEAD_MAX {
             let now = Instant::now();
             let input = match self.lacking {
                 1.. => line.try_next().await?,
@@ -131,7 +131,7 @@ impl InputMatcher {
             };
             let Some(input) = input else { break };
 
-            let index = self.task_index_for(&input);
+            let index = self.assign_task_index(&input);
             indices.push(index);
             new.extend(self.is_new(index).then_some(input));
         }
@@ -139,7 +139,7 @@ impl InputMatcher {
     }
 
     /// An input that comes several times is as many tasks.
-    fn task_index_for(&mut self, input: &Input) -> u64 {
+    fn assign_task_index(&mut self, input: &Input) -> u64 {
         let json = encode(input);
         let first = self.sorted.partition_point(|index| *self.tasks[*index].input < *json);
         let next = self.repeats.get(first).and_then(|repeats| self.sorted.get(first + repeats));
@@ -158,13 +158,13 @@ impl InputMatcher {
         index >= self.tasks.len() as u64
     }
 
-    fn require_demanded(&self) -> Result<(), Invalid> {
+    fn check_required_tasks(&self) -> Result<(), Invalid> {
         let mut tasks = self.tasks.iter().zip(&self.is_in_line);
         let lacking = tasks.find(|(task, is_in_line)| !**is_in_line && self.demand.includes(task));
         let Some((task, _)) = lacking else { return Ok(()) };
 
         let (what, hint) = match self.demand {
-            Demand::All => ("batches", "use another name, or --replace to delete that job"),
+            RequiredTasks::All => ("batches", "use another name, or --replace to delete that job"),
             _ => ("unfinished inputs", "--resume goes on with them too, and --replace starts anew"),
         };
         let example = input_text(&task.decode());
@@ -184,19 +184,19 @@ struct ResultOrder {
 }
 
 impl ResultOrder {
-    async fn next_new(&mut self, line: &mut Inputs) -> Result<Option<Input>, Invalid> {
+    async fn next_new_input(&mut self, line: &mut Inputs) -> Result<Option<Input>, Invalid> {
         while let Some(input) = line.try_next().await? {
-            let index = self.matcher.task_index_for(&input);
-            self.list(index);
+            let index = self.matcher.assign_task_index(&input);
+            self.enqueue(index);
             if self.matcher.is_new(index) {
                 return Ok(Some(input));
             }
         }
-        self.list_absent(self.is_listed.len() as u64);
+        self.enqueue_absent(self.is_listed.len() as u64);
         Ok(None)
     }
 
-    fn list(&mut self, index: u64) {
+    fn enqueue(&mut self, index: u64) {
         let is_listed = self.is_listed.get_mut(index as usize);
         if !is_listed.is_some_and(|is_listed| std::mem::replace(is_listed, true)) {
             // With `--detach`, nobody reads the results.
@@ -205,13 +205,13 @@ impl ResultOrder {
     }
 
     /// Lists the tasks before `end` that are not in the line, and yet belong to this run.
-    fn list_absent(&mut self, end: u64) {
+    fn enqueue_absent(&mut self, end: u64) {
         for index in 0..end as usize {
             let InputMatcher { tasks, is_in_line, .. } = &self.matcher;
             let state = tasks[index].state;
             let is_over = state == State::Retired || !self.lists_done && state == State::Done;
             if !is_in_line[index] && !is_over {
-                self.list(index as u64);
+                self.enqueue(index as u64);
             }
         }
     }

@@ -5,11 +5,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use super::activity::change_time;
-use super::{History, Stale, State, Task, hash};
+use super::{History, StaleTask, State, Task, hash};
 use crate::stored::{Input, Text};
 
 /// Returns `None` if no value of the input names a file.
-pub fn stamp_of(input: &Input, folder: &Path) -> Option<u32> {
+pub fn input_files_stamp(input: &Input, folder: &Path) -> Option<u32> {
     let add = |stamp: Option<u32>, (_, file): (&Text, Metadata)| {
         let version = format!("{} {}.{};", file.len(), file.mtime(), file.mtime_nsec());
         Some(crc32c::crc32c_append(stamp.unwrap_or(0), version.as_bytes()))
@@ -19,7 +19,7 @@ pub fn stamp_of(input: &Input, folder: &Path) -> Option<u32> {
 
 impl History {
     /// Returns all tasks that are done, if one of the `paths` was edited since the job finished.
-    pub fn older_than(&self, paths: Vec<Text>) -> Vec<Stale> {
+    pub fn tasks_older_than(&self, paths: Vec<Text>) -> Vec<StaleTask> {
         let end = self.run_periods().map(|time| time.end).max_by(f64::total_cmp);
         let paths = vec![paths];
         let is_edited =
@@ -29,16 +29,16 @@ impl History {
         let Some((path, _)) = edited else { return Vec::new() };
 
         let done = (0..).zip(&self.tasks).filter(|(_, task)| task.state == State::Done);
-        done.map(|(index, _)| Stale { index, path: path.clone() }).collect()
+        done.map(|(index, _)| StaleTask { index, path: path.clone() }).collect()
     }
 
-    pub fn edited(&self) -> Vec<Stale> {
+    pub fn tasks_with_edited_inputs(&self) -> Vec<StaleTask> {
         let activity = self.active_periods();
         let here = Path::new("");
         let find = |(index, task): (u64, &Task)| {
             let (then, time) = task.stamp.zip(task.time.as_ref())?;
             let input = task.decode();
-            stamp_of(&input, here).filter(|now| *now != then)?;
+            input_files_stamp(&input, here).filter(|now| *now != then)?;
 
             // The stamp also differs if a worker has its own copy, or if other tasks write to it.
             let is_edited = |(path, file): &(&Text, Metadata)| {
@@ -47,7 +47,7 @@ impl History {
                 changed > time.end && !(is_shared && activity.includes(changed))
             };
             let (path, _) = files_named_by(&input, here).find(is_edited)?;
-            Some(Stale { index, path: path.clone() })
+            Some(StaleTask { index, path: path.clone() })
         };
         (0..)
             .zip(&self.tasks)

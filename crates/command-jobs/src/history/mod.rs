@@ -18,17 +18,17 @@ use althing_macros::compile_once;
 use althing_work::jobs::{Phase, Status};
 use futures_util::TryStreamExt as _;
 
-pub use self::arrangement::Demand;
-pub use self::edits::stamp_of;
+pub use self::arrangement::RequiredTasks;
+pub use self::edits::input_files_stamp;
 pub use self::order::Order;
-pub use self::products::HeldBack;
+pub use self::products::HeldBackInputs;
 use crate::indices::Indices;
 use crate::inputs::Preview;
 use crate::stored::{CommandJob, Input, Output, Parameters, Text};
 
 /// The size of the inputs that are read into memory, with what each task needs beside its own.
-const BYTES_MAX: usize = 512 << 20;
-const TASK_BYTES: usize = 100;
+const HISTORY_BYTES_MAX: usize = 512 << 20;
+const TASK_OVERHEAD_BYTES: usize = 100;
 /// How often the tasks are read, because one reading can miss a task that a worker hands back.
 const READ_PASSES_MAX: usize = 3;
 
@@ -66,7 +66,7 @@ enum State {
 }
 
 /// A task that is done, and a file that is no longer as it was then.
-pub struct Stale {
+pub struct StaleTask {
     pub index: u64,
     pub path: Text,
 }
@@ -93,7 +93,7 @@ impl History {
         let mut found = FoundTasks { retired, ..FoundTasks::default() };
         for _ in 0..if has_finished { 1 } else { READ_PASSES_MAX } {
             found.read(job).await?;
-            if found.has_first(count) {
+            if found.is_complete(count) {
                 return Ok(Some(Self {
                     name: status.name.clone(),
                     tasks: found.tasks.into_values().collect(),
@@ -115,7 +115,7 @@ impl History {
     }
 
     /// Returns whether a line with these first inputs is that of the job.
-    pub fn is_continued_by(&self, line: &Preview, demand: Demand) -> bool {
+    pub fn is_continued_by(&self, line: &Preview, demand: RequiredTasks) -> bool {
         let values: HashSet<_> = line.rows.iter().flatten().map(|value| hash(value)).collect();
         let is_in_line = |task: &Task| {
             task.decode().iter().flatten().all(|value| values.contains(&hash(&value.0)))
@@ -160,7 +160,7 @@ impl FoundTasks {
     }
 
     fn add(&mut self, index: u64, input: &Input, state: State, output: Option<&Output>) {
-        if self.bytes > BYTES_MAX {
+        if self.bytes > HISTORY_BYTES_MAX {
             return;
         }
         // A task can fail before its command starts.
@@ -170,7 +170,7 @@ impl FoundTasks {
         let stamp = output.and_then(|output| output.inputs_stamp);
         let task = Task { input: encode(input).into(), state, time, stamp };
 
-        let bytes = task.input.len() + TASK_BYTES;
+        let bytes = task.input.len() + TASK_OVERHEAD_BYTES;
         if self.tasks.insert(index, task).is_none() {
             self.bytes += bytes;
             for value in input.iter().flatten() {
@@ -182,7 +182,7 @@ impl FoundTasks {
     }
 
     /// Returns whether it has at least `count` tasks, and no gap.
-    fn has_first(&self, count: u64) -> bool {
+    fn is_complete(&self, count: u64) -> bool {
         let end = self.tasks.last_key_value().map_or(0, |(index, _)| index.saturating_add(1));
         end == self.tasks.len() as u64 && end >= count
     }

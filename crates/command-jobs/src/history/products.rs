@@ -19,10 +19,10 @@ const EXAMPLES_MAX: usize = 3;
 
 /// The number of inputs that are held back, and the first of their files.
 #[derive(Clone, Default)]
-pub struct HeldBack(Arc<Mutex<(u64, Vec<Vec<u8>>)>>);
+pub struct HeldBackInputs(Arc<Mutex<(u64, Vec<Vec<u8>>)>>);
 
-impl HeldBack {
-    pub fn so_far(&self) -> (u64, Vec<Vec<u8>>) {
+impl HeldBackInputs {
+    pub fn count_and_examples(&self) -> (u64, Vec<Vec<u8>>) {
         self.0.lock().clone()
     }
 
@@ -40,10 +40,10 @@ impl History {
     ///
     /// A row that follows all stored rows is appended to a list, and passes. If the rows
     /// `are_words` of the line, that needs a finished job, and a file not named after an input.
-    pub fn hold_back(
+    pub fn hold_back_filter(
         &self,
         are_words: bool,
-        held: HeldBack,
+        held: HeldBackInputs,
     ) -> impl FnMut(&Row) -> bool + Send + use<> {
         let values = self.values.clone();
         let stems = if are_words { self.stems.clone() } else { HashSet::new() };
@@ -66,14 +66,14 @@ impl History {
                 (_, Some(_)) => awaited = None,
             }
             further
-                .find(|value| has_appeared(value, &activity))
+                .find(|value| changed_during_job(value, &activity))
                 .inspect(|value| held.add(value))
                 .is_some()
         }
     }
 }
 
-fn has_appeared(path: &[u8], activity: &ActivePeriods) -> bool {
+fn changed_during_job(path: &[u8], activity: &ActivePeriods) -> bool {
     let found = Path::new(OsStr::from_bytes(path)).symlink_metadata();
     found.is_ok_and(|file| activity.includes(change_time(&file)))
 }

@@ -8,7 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::Host;
 use crate::protocol::{AttemptError, JobPlan, RunOrder};
-use crate::resources::{Capacity, Declared, GPU_VARIABLE, ResourceAccount, ResourceGrant};
+use crate::resources::{Capacity, Declared, GPU_VARIABLE, ResourceGrant, ResourceLedger};
 
 /// How long a task waits here, before other machines get the chance to run it.
 const LOCAL_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -19,7 +19,7 @@ const UNLIMITED_PERMITS: u32 = 1 << 20;
 pub(crate) struct TaskLimits {
     pub(super) cores: u32,
     pub(super) tasks_max: u32,
-    account: Option<ResourceAccount>,
+    account: Option<ResourceLedger>,
     /// Each task takes one permit, and a task that must run alone takes all.
     sharing: Semaphore,
 }
@@ -45,7 +45,7 @@ impl TaskLimits {
         let gpus = gpus.map(|list| String::from_utf8_lossy(&list.0).into_owned());
         let capacity = Capacity::detect(&host.settings.name, declared, gpus, needs).await;
         let tasks_max = capacity.tasks_max(needs)?.min(UNLIMITED_PERMITS);
-        Ok(Self { tasks_max, account: Some(ResourceAccount::new(capacity, needs)), ..open })
+        Ok(Self { tasks_max, account: Some(ResourceLedger::new(capacity, needs)), ..open })
     }
 
     /// Also takes one of `slots`, for a task that has none yet.
@@ -62,7 +62,7 @@ impl TaskLimits {
             let take = async {
                 let slot = OptionFuture::from(slots.map(|slots| slots.acquire(1))).await;
                 let grant =
-                    OptionFuture::from(self.account.as_ref().map(ResourceAccount::acquire)).await;
+                    OptionFuture::from(self.account.as_ref().map(ResourceLedger::acquire)).await;
                 let grant = grant.transpose().map_err(AttemptError::OfMachine)?;
                 Ok(TaskPermits { grant, _slot: slot, _sharing: sharing })
             };

@@ -14,7 +14,7 @@ use tokio_util::task::TaskTracker;
 
 use super::delivery::FileDelivery;
 use super::workspace::{Workspace, Workspaces};
-use super::{Executor, Host, Placement, feed};
+use super::{CommandContext, Executor, Host, feed};
 use crate::link::wire::{self, CHUNK_BYTES, WireReader, WireWriter};
 use crate::link::{Link, Stream};
 use crate::protocol::{
@@ -41,7 +41,7 @@ pub(crate) enum SlotOwner {
 
 /// Works until the link ends. Returns the reason if this machine cannot run the job.
 pub(crate) async fn serve(host: &Arc<Host>, link: Link, slots: SlotOwner) -> Option<String> {
-    let mut control = link.accept().await.ok()?;
+    let mut control = link.accept_stream().await.ok()?;
 
     let agent = tokio::select! {
         biased;
@@ -61,8 +61,8 @@ pub(crate) async fn serve(host: &Arc<Host>, link: Link, slots: SlotOwner) -> Opt
 
     let running = TaskTracker::new();
     tokio::select! {
-        _ = agent.accept(&link, &running) => {}
-        _ = agent.follow_worker(&mut control, link.silence_limit()) => {}
+        _ = agent.accept_requests(&link, &running) => {}
+        _ = agent.report_host_state(&mut control, link.silence_limit()) => {}
     }
 
     link.close();
@@ -105,14 +105,17 @@ impl Agent {
 
         let mut receiver = None;
         if plan.description.has_shared_files() {
-            let mut stream = link.accept().await.map_err(broken)?;
+            let mut stream = link.accept_stream().await.map_err(broken)?;
             wire::receive::<Request>(&mut stream).await.map_err(broken)?;
             receiver = Some(Receiver::new(stream));
         }
         let mut copy = None;
         if let Some(receiver) = receiver.as_mut().filter(|_| !plan.description.sent.is_empty()) {
-            let got =
-                LocalCopy::get_over_stream(receiver, &host.settings.files, &plan.description.sent);
+            let got = LocalCopy::fetch_over_stream(
+                receiver,
+                &host.settings.files,
+                &plan.description.sent,
+            );
             copy = Some(got.await.map_err(|error| error.message().to_owned())?);
         }
 
@@ -141,7 +144,7 @@ impl Agent {
     }
 
     /// Tells the submitter when tasks may come, and when no longer.
-    async fn follow_worker(&self, control: &mut Stream, silence: Duration) -> io::Result<()> {
+    async fn report_host_state(&self, control: &mut Stream, silence: Duration) -> io::Result<()> {
         let settings = &self.host.settings;
         let slots = (self.slots == SlotOwner::OfHost).then_some(settings.slots);
         let capacity = HostCapacity { slots, ..self.executor.offered_capacity() };
@@ -164,18 +167,18 @@ impl Agent {
     }
 
     /// Reads the requests in their order, so that no `Stop` overtakes its `Run`.
-    async fn accept(
+    async fn accept_requests(
         self: &Arc<Self>,
         link: &Link,
         running: &TaskTracker,
     ) -> io::Result<Infallible> {
         loop {
-            let mut stream = link.accept().await?;
+            let mut stream = link.accept_stream().await?;
             match wire::receive(&mut stream).await {
                 Ok(Request::Run(number, order)) => {
                     let stop = self.stop.child_token();
                     self.stops.lock().insert(number, stop.clone());
-                    let answering = self.clone().run_order(stream, number, order, stop);
+                    let answering = self.clone().answer_run_request(stream, number, order, stop);
                     running.spawn(althing_spawn::boxed(answering));
                 }
                 Ok(Request::Stop(number)) => {
@@ -187,7 +190,7 @@ impl Agent {
         }
     }
 
-    async fn run_order(
+    async fn answer_run_request(
         self: Arc<Self>,
         stream: Stream,
         number: u64,
@@ -197,9 +200,9 @@ impl Agent {
         let (mut from, mut to) = tokio::io::split(stream);
         let name = format!("task-{}.{number}", order.index + 1);
         let workspace =
-            self.workspaces.as_ref().map(|workspaces| workspaces.with_folder_name(&name));
+            self.workspaces.as_ref().map(|workspaces| workspaces.workspace_named(&name));
 
-        let verdict = self.run(&order, workspace.as_ref(), (&mut from, &mut to), &stop).await;
+        let verdict = self.run_task(&order, workspace.as_ref(), (&mut from, &mut to), &stop).await;
         self.stops.lock().remove(&number);
 
         if let Some((workspaces, workspace)) = self.workspaces.as_ref().zip(workspace) {
@@ -215,7 +218,7 @@ impl Agent {
         }
     }
 
-    async fn run(
+    async fn run_task(
         &self,
         order: &RunOrder,
         workspace: Option<&Workspace>,
@@ -244,7 +247,7 @@ impl Agent {
 
         let command = async {
             let _ending = ended.drop_guard_ref();
-            let placement = Placement {
+            let placement = CommandContext {
                 admitted: &admitted,
                 folder: folder.as_deref(),
                 feed: plan.description.reads_blocks.then(|| feed::receive(from)),
@@ -257,7 +260,7 @@ impl Agent {
         let mut ran = forwarded.and(verdict)?;
 
         if let Some((delivery, before)) = filled {
-            delivery.workspaces.require_same_common().await?;
+            delivery.workspaces.require_common_unchanged().await?;
             delivery.deliver(before, &mut ran, to).await?;
         }
         Ok(ran)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use althing_process::blocking;
 
-use super::made::{MadeFiles, WorkspaceSnapshot, without_parents};
+use super::made::{MadeFiles, WorkspaceSnapshot, escape_parent_components};
 use super::workspace::{Workspace, Workspaces};
 use crate::link::tree::{self, TransferError};
 use crate::link::wire::{self, WireWriter};
@@ -45,7 +45,7 @@ impl FileDelivery<'_> {
             _ if made.files.is_empty() => {}
             RestPolicy::Discard => {}
             RestPolicy::Keep => ran.output.kept = Some(self.keep_unreturned(made).await?),
-            RestPolicy::Return(_) => ran.output.kept = self.send_rest(made, to).await?,
+            RestPolicy::Return(_) => ran.output.kept = self.send_unreturned(made, to).await?,
         }
         Ok(())
     }
@@ -67,11 +67,11 @@ impl FileDelivery<'_> {
             ran.output.warning = Some(format!("a link to nothing does not return: {link:?}"));
             true
         };
-        tree::send_skipping(to, &folder, &paths, skips).await.map(|()| paths)
+        tree::send_skipping_broken_links(to, &folder, &paths, skips).await.map(|()| paths)
     }
 
     /// Returns where the files stay, if one cannot travel.
-    async fn send_rest(
+    async fn send_unreturned(
         &self,
         made: MadeFiles,
         to: &mut impl WireWriter,
@@ -104,7 +104,7 @@ impl FileDelivery<'_> {
         let workspaces = self.workspaces.clone();
         let name = self.workspace.root.file_name().unwrap_or_default().to_owned();
         let set_aside = move || {
-            let folder = workspaces.lasting_folder()?.join(name);
+            let folder = workspaces.ensure_persistent_folder()?.join(name);
             made.link_into(&folder).map(|()| folder)
         };
         let folder = blocking(set_aside).await.map_err(|error| {
@@ -113,7 +113,7 @@ impl FileDelivery<'_> {
                 first.as_path()
             ))
         })?;
-        let example = Text::of_path(without_parents(first.as_path()));
+        let example = Text::of_path(escape_parent_components(first.as_path()));
         Ok(Kept { folder: Text::of_path(folder), count, example })
     }
 }

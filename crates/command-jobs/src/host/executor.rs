@@ -30,8 +30,8 @@ use crate::template::{Expanded, Template, Values};
 
 /// The number of last bytes of standard error that explain a failure.
 const STDERR_TAIL_BYTES: usize = 8 << 10;
-/// A worker leaves if this many commands find no program before any command has.
-const NOT_FOUND_MAX: u32 = 3;
+/// A worker leaves if more than this many commands find no program before any command has.
+const PROGRAM_NOT_FOUND_MAX: u32 = 3;
 /// The exit code of a shell that does not find a program.
 const EXIT_CODE_NOT_FOUND: i32 = 127;
 /// The pause before a start is tried again, while other commands use up a resource.
@@ -58,7 +58,7 @@ pub(crate) struct Executor {
 }
 
 /// What one command has for itself.
-pub(crate) struct Placement<'a> {
+pub(crate) struct CommandContext<'a> {
     pub(crate) admitted: &'a TaskPermits<'a>,
     pub(crate) folder: Option<&'a Path>,
     pub(crate) feed: Option<BlockStream<'a>>,
@@ -158,19 +158,19 @@ impl Executor {
     pub(crate) async fn run(
         &self,
         order: &RunOrder,
-        placement: Placement<'_>,
+        placement: CommandContext<'_>,
         stop: impl Future<Output = ()>,
     ) -> AttemptResult {
-        let slot = self.host.tasks.add(self.plan.id, order.index + 1);
+        let slot = self.host.tasks.occupy_slot(self.plan.id, order.index + 1);
         let command = self.build_command(order, &placement, slot.index as u32 + 1);
         let verdict =
             self.run_command(command.map_err(AttemptError::OfTask)?, placement, stop).await;
-        self.require_same_copy().await?;
+        self.require_sent_unchanged().await?;
         verdict
     }
 
     /// After a change, a task may have read wrong files, or written a result that would be lost.
-    async fn require_same_copy(&self) -> Result<(), AttemptError> {
+    async fn require_sent_unchanged(&self) -> Result<(), AttemptError> {
         let Some(copy) = self.copy.clone().filter(|copy| !copy.is_quiet()) else { return Ok(()) };
         let Some(path) = blocking(move || copy.last_change()).await else { return Ok(()) };
         Err(AttemptError::OfMachine(format!(
@@ -182,7 +182,7 @@ impl Executor {
     fn build_command(
         &self,
         order: &RunOrder,
-        placement: &Placement<'_>,
+        placement: &CommandContext<'_>,
         slot: u32,
     ) -> Result<Command, String> {
         let sequence = order.index + 1;
@@ -214,7 +214,7 @@ impl Executor {
     async fn run_command(
         &self,
         mut command: Command,
-        Placement { mut feed, recording, .. }: Placement<'_>,
+        CommandContext { mut feed, recording, .. }: CommandContext<'_>,
         stop: impl Future<Output = ()>,
     ) -> AttemptResult {
         let start = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -222,7 +222,8 @@ impl Executor {
         let mut stop = pin!(stop);
 
         let finished = loop {
-            let finished = self.start(&mut command, feed.as_mut(), recording, &mut stop).await;
+            let finished =
+                self.spawn_and_wait(&mut command, feed.as_mut(), recording, &mut stop).await;
             match finished.as_ref().err().and_then(Errno::from_io_error) {
                 Some(Errno::MFILE | Errno::NFILE | Errno::AGAIN | Errno::NOMEM)
                     if self.host.is_busy() => {}
@@ -274,7 +275,7 @@ impl Executor {
         Ok(Completion { output, failure, is_whole })
     }
 
-    async fn start(
+    async fn spawn_and_wait(
         &self,
         command: &mut Command,
         feed: Option<&mut BlockStream<'_>>,
@@ -380,6 +381,6 @@ impl Executor {
         };
         let before = self.not_found.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count);
         code == Some(EXIT_CODE_NOT_FOUND)
-            && before.is_ok_and(|count| (NOT_FOUND_MAX..u32::MAX).contains(&count))
+            && before.is_ok_and(|count| (PROGRAM_NOT_FOUND_MAX..u32::MAX).contains(&count))
     }
 }

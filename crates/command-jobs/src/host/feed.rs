@@ -47,7 +47,8 @@ pub(crate) async fn send(
             BlockPart::OfFile(file, range) => {
                 for chunk in chunks(range) {
                     let file = file.clone();
-                    let bytes = blocking(move || read(&file, chunk)).await.map_err(read_error)?;
+                    let bytes =
+                        blocking(move || read_range(&file, chunk)).await.map_err(read_error)?;
                     wire::send_with_payload(to, (), &bytes).await?;
                 }
             }
@@ -63,7 +64,7 @@ pub(super) fn receive(from: &mut impl wire::WireReader) -> BlockStream<'_> {
     }))
 }
 
-pub(crate) fn read(file: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
+pub(crate) fn read_range(file: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; (range.end - range.start) as usize];
     file.read_exact_at(&mut bytes, range.start).map(|()| bytes)
 }
@@ -80,7 +81,8 @@ impl BlockPart {
             Self::OfFile(file, range) => {
                 let rest =
                     range.start + althing_os::disk::splice(&file, range.clone(), pipe)..range.end;
-                chunks(rest).try_for_each(|chunk| write(read(&file, chunk).map_err(read_error)?))
+                chunks(rest)
+                    .try_for_each(|chunk| write(read_range(&file, chunk).map_err(read_error)?))
             }
         }
     }

@@ -79,7 +79,7 @@ impl MadeFiles {
     pub(super) fn link_into(&self, target: &Path) -> io::Result<()> {
         for file in &self.files {
             let source = self.folder.join(file.as_path());
-            let place = target.join(without_parents(file.as_path()));
+            let place = target.join(escape_parent_components(file.as_path()));
             place.parent().map_or(Ok(()), fs::create_dir_all)?;
             // Some disks have no hard links.
             fs::hard_link(&source, &place).or_else(|_| fs::copy(&source, &place).map(drop))?;
@@ -89,7 +89,7 @@ impl MadeFiles {
 }
 
 /// Spells `..` as `__`, so that the path stays below any folder.
-pub(super) fn without_parents(path: &Path) -> PathBuf {
+pub(super) fn escape_parent_components(path: &Path) -> PathBuf {
     let rename =
         |part| if part == Component::ParentDir { Component::Normal("__".as_ref()) } else { part };
     path.components().map(rename).collect()

@@ -22,7 +22,7 @@ use althing_process::Runner;
 use althing_work::work::Worker;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::executor::{Executor, Placement};
+pub(crate) use self::executor::{CommandContext, Executor};
 pub(crate) use self::feed::BlockStream;
 pub use self::reconnection::attach;
 pub(crate) use self::tasks::RunningTasks;
@@ -91,7 +91,7 @@ impl Host {
 
         let superseded = CancellationToken::new();
         let work = async {
-            let listener = reconnection::end_abandoned_worker(job_socket).await;
+            let listener = reconnection::take_over_job_socket(job_socket).await;
             let mut successor = None;
             let make_way = async {
                 successor = Some(

@@ -41,7 +41,7 @@ pub async fn attach(name: &str) -> io::Result<()> {
 
 /// Ends the commands of the earlier worker at `job_socket`, if its submitter is silent, and waits
 /// for that. Returns the listener at which a later worker does the same.
-pub(super) async fn end_abandoned_worker(job_socket: &str) -> Option<Listener> {
+pub(super) async fn take_over_job_socket(job_socket: &str) -> Option<Listener> {
     if let Ok(mut earlier) = UnixStream::connect(socket_path(job_socket)).await {
         let _ = timeout(TAKEOVER_TIMEOUT, earlier.read_u8()).await;
     }

@@ -27,7 +27,7 @@ impl Default for RunningTasks {
 }
 
 impl RunningTasks {
-    pub(crate) fn add(&self, job: u32, sequence: u64) -> Slot<'_> {
+    pub(crate) fn occupy_slot(&self, job: u32, sequence: u64) -> Slot<'_> {
         let mut slots = self.slots.lock();
         let index = slots.iter().position(Option::is_none).unwrap_or(slots.len());
         let count = slots.len().max(index + 1);
@@ -37,7 +37,7 @@ impl RunningTasks {
     }
 
     /// Returns the numbers of a job's tasks.
-    pub(crate) fn of_job(&self, job: u32) -> Vec<u64> {
+    pub(crate) fn task_numbers_of(&self, job: u32) -> Vec<u64> {
         self.slots.lock().iter().flatten().filter(|slot| slot.0 == job).map(|slot| slot.1).collect()
     }
 

@@ -56,7 +56,9 @@ impl Workspaces {
 
         let create = move || {
             let created = match kept_as {
-                Some(prefix) => scratch::private_folder(&parent, &prefix).map(|root| (root, None)),
+                Some(prefix) => {
+                    scratch::create_private_folder(&parent, &prefix).map(|root| (root, None))
+                }
                 None => {
                     ScratchFolder::new(&parent).map(|scratch| (scratch.path.clone(), Some(scratch)))
                 }
@@ -94,7 +96,7 @@ impl Workspaces {
     }
 
     /// After a change, a task may have read wrong files.
-    pub(super) async fn require_same_common(&self) -> Result<(), AttemptError> {
+    pub(super) async fn require_common_unchanged(&self) -> Result<(), AttemptError> {
         let common = self.common.clone();
         let changed = blocking(move || Some(Path::new("/").join(common.changed_file()?))).await;
         changed.map_or(Ok(()), |path| {
@@ -110,16 +112,18 @@ impl Workspaces {
     }
 
     /// Returns a folder beside the root, which no cleanup removes. It blocks.
-    pub(super) fn lasting_folder(&self) -> io::Result<PathBuf> {
+    pub(super) fn ensure_persistent_folder(&self) -> io::Result<PathBuf> {
         let mut lasting = self.lasting.lock();
         let folder = match lasting.take() {
             Some(folder) => folder,
-            None => scratch::private_folder(&self.root.with_file_name(""), &self.lasting_prefix)?,
+            None => {
+                scratch::create_private_folder(&self.root.with_file_name(""), &self.lasting_prefix)?
+            }
         };
         Ok(lasting.insert(folder).clone())
     }
 
-    pub(super) fn with_folder_name(&self, name: &str) -> Workspace {
+    pub(super) fn workspace_named(&self, name: &str) -> Workspace {
         Workspace { root: self.root.join(name), start: self.start.clone() }
     }
 
@@ -199,7 +203,7 @@ impl Workspace {
         let disk = self.root.ancestors().nth(2).unwrap_or(&self.root);
         let reason = format!("cannot store {what} in {disk:?} (--tmpdir): {error}");
         match error.kind() {
-            _ if scratch::is_full(error) => AttemptError::NoRoom(reason),
+            _ if scratch::is_disk_full_error(error) => AttemptError::NoRoom(reason),
             AlreadyExists | InvalidFilename | IsADirectory | NotADirectory => {
                 AttemptError::OfTask(reason)
             }

@@ -11,7 +11,7 @@ use crate::template::{Expanded, Row, Template, Values};
 const COMMAND_BYTES_MAX: usize = 96 << 10;
 /// The bytes that an argument needs beside its text: a pointer, its terminating zero, and the name
 /// of its variable.
-const ARGUMENT_BYTES: usize = 16;
+const ARGUMENT_OVERHEAD_BYTES: usize = 16;
 
 /// How many inputs a task has.
 pub(super) enum Batching {
@@ -84,8 +84,10 @@ fn added_size(template: &Template, row: &Row, is_flat: bool) -> usize {
             .iter()
             .map(|word| word.len())
             .chain(variables)
-            .map(|bytes| bytes + ARGUMENT_BYTES)
+            .map(|bytes| bytes + ARGUMENT_OVERHEAD_BYTES)
             .sum::<usize>()
     };
-    size(2).saturating_sub(size(1)).max(row.iter().map(|value| value.len() + ARGUMENT_BYTES).sum())
+    size(2)
+        .saturating_sub(size(1))
+        .max(row.iter().map(|value| value.len() + ARGUMENT_OVERHEAD_BYTES).sum())
 }

@@ -9,7 +9,7 @@ use crate::{Invalid, Warn};
 
 /// The rule that splits the lines of one list.
 #[derive(Clone, Debug)]
-pub(super) struct Columns {
+pub(super) struct ColumnSplitter {
     separator: Regex,
     quotes: Quotes,
     /// `None` after the first warning.
@@ -26,7 +26,7 @@ pub enum Quotes {
     Csv,
 }
 
-impl Columns {
+impl ColumnSplitter {
     pub(super) const fn new(separator: Regex, quotes: Quotes, warn: Warn) -> Self {
         Self { separator, quotes, warn: Some(warn) }
     }

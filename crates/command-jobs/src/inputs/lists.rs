@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use althing_text::{Records, Separator, printable_truncated};
 
-use super::columns::Columns;
+use super::columns::ColumnSplitter;
 use crate::template::Row;
 use crate::{Invalid, Warn};
 
@@ -37,7 +37,7 @@ enum List {
 /// How a list is read.
 pub(super) struct ListOptions {
     pub(super) separator: Separator,
-    pub(super) columns: Option<Columns>,
+    pub(super) columns: Option<ColumnSplitter>,
     pub(super) has_header: bool,
     pub(super) skips_first: bool,
     /// Whether `''` after `:::` is a value.
@@ -49,7 +49,7 @@ pub(super) struct ListOptions {
 impl Sources {
     /// Splits `words` into the command and the lists after it. `files` are lists before those.
     pub fn split(words: &[Vec<u8>], files: &[PathBuf]) -> Result<(Vec<Vec<u8>>, Self), Invalid> {
-        let is_marker = |word: &Vec<u8>| starts_list(word);
+        let is_marker = |word: &Vec<u8>| is_list_marker(word);
         let (command, rest) =
             words.split_at(words.iter().position(is_marker).unwrap_or(words.len()));
 
@@ -105,7 +105,7 @@ impl Sources {
     }
 
     /// Returns whether a list is written in the line, where a shell can have expanded a pattern.
-    pub fn has_words(&self) -> bool {
+    pub fn has_inline_list(&self) -> bool {
         self.0.iter().flatten().any(|list| matches!(list, List::Words(_)))
     }
 
@@ -166,7 +166,7 @@ impl Sources {
     }
 }
 
-pub fn starts_list(word: &[u8]) -> bool {
+pub fn is_list_marker(word: &[u8]) -> bool {
     matches!(word, b":::" | b":::+" | b"::::" | b"::::+")
 }
 
@@ -293,8 +293,8 @@ fn zip_lists(mut left: Rows, mut right: Rows, warn: Warn) -> Rows {
 
 /// Pairs two lists until the longer one ends.
 fn pair_repeating(left: Rows, right: Rows) -> Result<Rows, Invalid> {
-    let left = load(left)?;
-    let right = load(right)?;
+    let left = collect_rows(left)?;
+    let right = collect_rows(right)?;
 
     let pair = move |count: usize| {
         let length = left.len().max(right.len());
@@ -306,7 +306,7 @@ fn pair_repeating(left: Rows, right: Rows) -> Result<Rows, Invalid> {
 
 /// Returns every combination. The right list changes fastest.
 fn cartesian_product(left: Rows, right: Rows) -> Result<Rows, Invalid> {
-    let right: std::sync::Arc<[Row]> = load(right)?.into();
+    let right: std::sync::Arc<[Row]> = collect_rows(right)?.into();
     Ok(Box::new(left.flat_map(move |left| {
         let right = right.clone();
         let count = if left.is_ok() { right.len() } else { 1 };
@@ -316,7 +316,7 @@ fn cartesian_product(left: Rows, right: Rows) -> Result<Rows, Invalid> {
     })))
 }
 
-fn load(rows: Rows) -> Result<Vec<Row>, Invalid> {
+fn collect_rows(rows: Rows) -> Result<Vec<Row>, Invalid> {
     let mut all = Vec::new();
     let mut bytes = 0;
     for row in rows {

@@ -20,11 +20,11 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use self::batches::Batching;
-use self::columns::Columns;
+use self::columns::ColumnSplitter;
 pub use self::columns::Quotes;
 pub(crate) use self::lists::STDIN;
 use self::lists::{ListOptions, Rows};
-pub use self::lists::{Sources, starts_list};
+pub use self::lists::{Sources, is_list_marker};
 pub use self::preview::Preview;
 use crate::needs::exported_function;
 use crate::stored::{Input, Text, rows};
@@ -35,7 +35,7 @@ use crate::{Invalid, Warn};
 /// input may never end.
 const CHECK_AHEAD_MAX: (Duration, usize) = (Duration::from_secs(2), 16 << 20);
 /// The number of tasks that wait between the reading thread and the submission.
-const BUFFERED_MAX: usize = 1000;
+const BUFFERED_INPUTS_MAX: usize = 1000;
 
 /// The input of each task.
 pub type Inputs = BoxStream<'static, Result<Input, Invalid>>;
@@ -92,7 +92,7 @@ impl Reader {
             separator: self.separator,
             columns: self
                 .column_separator()?
-                .map(|separator| Columns::new(separator, self.quotes, self.warn)),
+                .map(|separator| ColumnSplitter::new(separator, self.quotes, self.warn)),
             has_header: self.has_header,
             skips_first: self.skips_first,
             keeps_empty_words: sources.count() > 1 && !self.skips_empty_words,
@@ -100,7 +100,7 @@ impl Reader {
             warn: self.warn,
         };
 
-        let is_flat = self.is_flat();
+        let is_flat = self.flattens_batches();
         let has_columns = reading.columns.is_some();
         let mut syntax = Syntax {
             splits_columns: sources.count() > 1 || is_flat,
@@ -121,7 +121,7 @@ impl Reader {
         template: &Template,
         slots: u32,
     ) -> Result<Inputs, Invalid> {
-        let is_flat = self.is_flat();
+        let is_flat = self.flattens_batches();
         template.check(if self.is_batched() && !is_flat { 2 } else { 1 })?;
         let batching = match self.count {
             None => Batching::Fill { template: template.clone(), slots },
@@ -142,7 +142,7 @@ impl Reader {
         let warn = may_be_short.then_some(self.warn);
         let rows = columns::check_column_count(rows, template.columns, syntax.names, warn);
 
-        let (sender, receiver) = mpsc::channel(BUFFERED_MAX);
+        let (sender, receiver) = mpsc::channel(BUFFERED_INPUTS_MAX);
         std::thread::spawn(move || {
             let mut tasks = batches::split(rows, batching, is_flat);
             tasks.all(|task| sender.blocking_send(task).is_ok())
@@ -164,7 +164,7 @@ impl Reader {
         self.count.is_none_or(|count| count > 1)
     }
 
-    fn is_flat(&self) -> bool {
+    fn flattens_batches(&self) -> bool {
         self.flattens && self.is_batched()
     }
 
@@ -193,7 +193,7 @@ impl Reader {
 pub(crate) fn from_channel(receiver: mpsc::Receiver<Result<Input, Invalid>>) -> Inputs {
     let chunks = stream::unfold(receiver, async |mut receiver| {
         let mut chunk = Vec::new();
-        receiver.recv_many(&mut chunk, BUFFERED_MAX).await;
+        receiver.recv_many(&mut chunk, BUFFERED_INPUTS_MAX).await;
         (!chunk.is_empty()).then(|| (stream::iter(chunk), receiver))
     });
     chunks.flatten().boxed()

@@ -4,7 +4,7 @@ use althing_macros::compile_once;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use super::{BUFFERED_MAX, CHECK_AHEAD_MAX, Opened};
+use super::{BUFFERED_INPUTS_MAX, CHECK_AHEAD_MAX, Opened};
 use crate::template::Row;
 
 pub struct Preview {
@@ -18,7 +18,7 @@ impl Opened {
     #[compile_once]
     pub async fn preview(&mut self) -> Preview {
         let mut unread = std::mem::replace(&mut self.rows, Box::new(std::iter::empty()));
-        let (sender, mut receiver) = mpsc::channel(BUFFERED_MAX);
+        let (sender, mut receiver) = mpsc::channel(BUFFERED_INPUTS_MAX);
         std::thread::spawn(move || unread.all(|line| sender.blocking_send(line).is_ok()));
 
         let mut next = Ok(receiver.recv().await);

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::{LinkEnding, State};
 
-pub(super) const BYTES_MAX: usize = 64 << 10;
+pub(super) const FRAME_BYTES_MAX: usize = 64 << 10;
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn carry_frames(
@@ -32,9 +32,10 @@ async fn send(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
 ) -> io::Result<Infallible> {
-    let mut frame = vec![0; 4 + BYTES_MAX + 1];
+    let mut frame = vec![0; 4 + FRAME_BYTES_MAX + 1];
     loop {
-        let count = match timeout(HEARTBEAT_INTERVAL, from.read(&mut frame[4..][..BYTES_MAX])).await
+        let count = match timeout(HEARTBEAT_INTERVAL, from.read(&mut frame[4..][..FRAME_BYTES_MAX]))
+            .await
         {
             Ok(Ok(0)) => return Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(count) => count?,
@@ -52,8 +53,8 @@ async fn receive(
     mut to: impl AsyncWrite + Unpin,
     state: &State,
 ) -> io::Result<Infallible> {
-    let mut from = BufReader::with_capacity(2 * BYTES_MAX, from);
-    let mut buffer = vec![0; BYTES_MAX + 1];
+    let mut from = BufReader::with_capacity(2 * FRAME_BYTES_MAX, from);
+    let mut buffer = vec![0; FRAME_BYTES_MAX + 1];
     loop {
         let limit = state.silence_limit();
         let count = timeout(limit, from.read_u32()).await?? as usize;
@@ -69,7 +70,7 @@ pub(super) async fn read_with_progress(
     frame: &mut [u8],
     limit: Duration,
 ) -> io::Result<()> {
-    for part in frame.chunks_mut(BYTES_MAX / 4) {
+    for part in frame.chunks_mut(FRAME_BYTES_MAX / 4) {
         timeout(limit, from.read_exact(part)).await??;
     }
     Ok(())

@@ -68,7 +68,7 @@ impl Link {
         connection: impl AsyncRead + AsyncWrite + Send + 'static,
         mode: Mode,
     ) -> Self {
-        let (near, far) = tokio::io::duplex(2 * frames::BYTES_MAX);
+        let (near, far) = tokio::io::duplex(2 * frames::FRAME_BYTES_MAX);
         let state = State::new();
         let shared = state.clone();
         Self::multiplexed_over(near, mode, state, async move {
@@ -78,7 +78,7 @@ impl Link {
 
     /// Returns a link that outlasts its connections, and the session that takes those.
     pub(crate) fn resumable(mode: Mode) -> (Self, Session) {
-        let (near, far) = tokio::io::duplex(2 * frames::BYTES_MAX);
+        let (near, far) = tokio::io::duplex(2 * frames::FRAME_BYTES_MAX);
         let state = State::new();
         let session = Session::new(far, state.clone());
         (
@@ -111,7 +111,7 @@ impl Link {
 
     /// Returns both ends of a link within this process.
     pub(crate) fn in_process_pair() -> (Self, Self) {
-        let (client, server) = tokio::io::duplex(2 * frames::BYTES_MAX);
+        let (client, server) = tokio::io::duplex(2 * frames::FRAME_BYTES_MAX);
         (Self::new(client, Mode::Client), Self::new(server, Mode::Server))
     }
 
@@ -125,7 +125,7 @@ impl Link {
     }
 
     /// Returns whether it waits for a further connection.
-    pub(crate) fn is_cut(&self) -> bool {
+    pub(crate) fn is_disconnected(&self) -> bool {
         self.state.is_cut.load(Ordering::Relaxed)
     }
 
@@ -138,14 +138,14 @@ impl Link {
         self.state.silence_limit()
     }
 
-    pub(crate) async fn open(&self) -> io::Result<Stream> {
+    pub(crate) async fn open_stream(&self) -> io::Result<Stream> {
         let (sender, stream) = oneshot::channel();
         // A failure drops the sender.
         let _ = self.openings.send(sender).await;
         stream.await.map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
-    pub(crate) async fn accept(&self) -> io::Result<Stream> {
+    pub(crate) async fn accept_stream(&self) -> io::Result<Stream> {
         self.accepted.lock().await.recv().await.ok_or_else(|| io::ErrorKind::BrokenPipe.into())
     }
 
@@ -190,7 +190,7 @@ async fn multiplex(
     accepting: mpsc::Sender<Stream>,
 ) {
     let mut config = yamux::Config::default();
-    config.set_max_num_streams(STREAMS_MAX).set_split_send_size(frames::BYTES_MAX);
+    config.set_max_num_streams(STREAMS_MAX).set_split_send_size(frames::FRAME_BYTES_MAX);
     // Each stream is sure of a small receive window, and all streams share 16 MiB more.
     let window = STREAMS_MAX * yamux::DEFAULT_CREDIT as usize + (16 << 20);
     config.set_max_connection_receive_window(Some(window));

@@ -18,7 +18,7 @@ use tokio::io::{
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::frames::{BYTES_MAX, HEARTBEAT_INTERVAL, read_with_progress};
+use super::frames::{FRAME_BYTES_MAX, HEARTBEAT_INTERVAL, read_with_progress};
 use super::{LinkEnding, State};
 
 const HEADER_BYTES: usize = 24;
@@ -28,9 +28,9 @@ const CLOSE_MARK: u64 = u64::MAX;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const MISSED_HEARTBEATS_TIME: Duration = HEARTBEAT_INTERVAL.saturating_mul(4);
 /// The size of the frames that a side keeps before it stops sending.
-const KEPT_BYTES_MAX: usize = 32 << 20;
+const UNACKED_BYTES_MAX: usize = 32 << 20;
 /// A side that only receives confirms after this many frames.
-const FRAMES_PER_RECEIPT: u64 = 16;
+const FRAMES_PER_ACK: u64 = 16;
 
 /// Carries the bytes of a [`Link`](super::Link). Dropping it closes the link.
 pub(crate) struct Session {
@@ -137,7 +137,7 @@ impl Outgoing {
             to.write_all(frame).await?;
         }
 
-        let mut buffer = vec![0; BYTES_MAX];
+        let mut buffer = vec![0; FRAME_BYTES_MAX];
         let mut count = 0;
         loop {
             let frame = self.encode_frame(count as u64, &buffer[..count], counts);
@@ -149,8 +149,8 @@ impl Outgoing {
             }
             to.flush().await?;
 
-            self.forget_up_to(counts.confirmed.load(Ordering::Relaxed));
-            let has_room = self.kept_bytes < KEPT_BYTES_MAX;
+            self.drop_acked_frames(counts.confirmed.load(Ordering::Relaxed));
+            let has_room = self.kept_bytes < UNACKED_BYTES_MAX;
             count = tokio::select! {
                 read = self.plain.read(&mut buffer), if has_room => match read? {
                     0 => break,
@@ -171,7 +171,7 @@ impl Outgoing {
             .concat()
     }
 
-    fn forget_up_to(&mut self, confirmed: u64) {
+    fn drop_acked_frames(&mut self, confirmed: u64) {
         while self.first < confirmed
             && let Some(frame) = self.kept.pop_front()
         {
@@ -188,7 +188,7 @@ impl Incoming {
         counts: &ReceiveProgress,
         state: &State,
     ) -> io::Result<()> {
-        let mut from = BufReader::with_capacity(2 * (HEADER_BYTES + BYTES_MAX), from);
+        let mut from = BufReader::with_capacity(2 * (HEADER_BYTES + FRAME_BYTES_MAX), from);
         loop {
             // This write fails once this side has closed the link. The sending half then tells the
             // other side.
@@ -202,7 +202,7 @@ impl Incoming {
             if length == CLOSE_MARK {
                 return Ok(());
             }
-            if length > BYTES_MAX as u64 || number > expected {
+            if length > FRAME_BYTES_MAX as u64 || number > expected {
                 return Err(io::ErrorKind::InvalidData.into());
             }
 
@@ -215,7 +215,7 @@ impl Incoming {
             if length > 0 && number == expected {
                 self.rest = Cursor::new(payload);
                 counts.received.store(expected + 1, Ordering::Relaxed);
-                if expected.is_multiple_of(FRAMES_PER_RECEIPT) {
+                if expected.is_multiple_of(FRAMES_PER_ACK) {
                     counts.wake.notify_one();
                 }
             }
@@ -256,11 +256,11 @@ mod tests {
         let data = Vec::from_iter((0..1_000_000_u32).flat_map(u32::to_be_bytes));
 
         let echo = async {
-            let (mut from, mut to) = split(server.accept().await?);
+            let (mut from, mut to) = split(server.accept_stream().await?);
             copy(&mut from, &mut to).await
         };
         let exchange = async {
-            let (mut from, mut to) = split(client.open().await?);
+            let (mut from, mut to) = split(client.open_stream().await?);
             let mut echoed = vec![0; data.len()];
             tokio::try_join!(to.write_all(&data), from.read_exact(&mut echoed))?;
             client.close();

@@ -77,11 +77,11 @@ pub(crate) async fn send(
     folder: &Path,
     roots: &[Text],
 ) -> Result<(), TransferError> {
-    send_skipping(to, folder, roots, |_| false).await
+    send_skipping_broken_links(to, folder, roots, |_| false).await
 }
 
 /// Like [`send`]. `skips` gets each link to nothing in a folder, and says whether to go on.
-pub(crate) async fn send_skipping(
+pub(crate) async fn send_skipping_broken_links(
     to: &mut impl WireWriter,
     folder: &Path,
     roots: &[Text],
@@ -209,7 +209,8 @@ async fn receive_entry(
 ) -> Result<(), TransferError> {
     let unwritable = |error| TransferError::Unwritable(root, error);
     let parent = path.parent().ok_or(TransferError::Link)?.to_owned();
-    let mut file = blocking(move || create(&path, is_folder)).await.map_err(unwritable)?;
+    let mut file =
+        blocking(move || create_or_replace(&path, is_folder)).await.map_err(unwritable)?;
 
     if !is_folder {
         while let Some(chunk) = receive_chunk(from).await? {
@@ -241,7 +242,7 @@ async fn receive_chunk(from: &mut impl WireReader) -> Result<Option<Vec<u8>>, Tr
     }
 }
 
-fn create(path: &Path, is_folder: bool) -> io::Result<File> {
+fn create_or_replace(path: &Path, is_folder: bool) -> io::Result<File> {
     if is_folder {
         return fs::create_dir_all(path).and_then(|()| File::open(path));
     }

@@ -20,9 +20,9 @@ use futures_util::{StreamExt as _, stream};
 use tokio::sync::mpsc;
 
 use super::compression;
-use super::cutter::{Cutter, Fill, Records};
+use super::cutter::{BlockLimit, Cutter, Records};
 use super::window::BlockWindow;
-use crate::host::feed::{BlockPart, BlockStream, read};
+use crate::host::feed::{BlockPart, BlockStream, read_range};
 use crate::inputs::{Inputs, STDIN, from_channel};
 use crate::protocol::AttemptError;
 use crate::stored::{Input, Text};
@@ -33,7 +33,7 @@ use crate::{Invalid, Warn};
 /// that of a second run.
 const SIGNAL_WAIT_AT_END: Duration = Duration::from_millis(200);
 const HEADER_BYTES_MAX: usize = 16 << 20;
-const START_BYTES_MAX: usize = 64 << 10;
+const FINGERPRINT_BYTES_MAX: usize = 64 << 10;
 /// The last bytes of a file tell one that has grown from one that is written anew.
 const TAIL_BYTES: u64 = 4096;
 /// The number of blocks that wait for their submission: of a stream, and of files.
@@ -75,11 +75,11 @@ struct InputData {
     /// What [`Blocks::fingerprint`] has read of a stream.
     start: OnceLock<Vec<u8>>,
     /// `None` for a stream.
-    stamp: Option<Stamp>,
+    stamp: Option<FileSnapshot>,
 }
 
 /// A file as the run has found it.
-struct Stamp {
+struct FileSnapshot {
     found: Metadata,
     /// The metadata of a block device has no size, so it is stored apart.
     size: u64,
@@ -225,11 +225,11 @@ impl Blocks {
         let mut start = header.len() as u64;
         for index in 0.. {
             let is_wanted = finished.is_some_and(|finished| !finished.contains(&index));
-            let file = is_wanted.then(|| self.window.create(index)).transpose()?;
+            let file = is_wanted.then(|| self.window.wait_and_create_block(index)).transpose()?;
 
             let mut checksum = crc32c(header);
             let mut size = 0;
-            cutter.next_block(&self.splitting.records, self.full_block_rule(), |part| {
+            cutter.next_block(&self.splitting.records, self.block_limit(), |part| {
                 file.iter().try_for_each(|file| self.window.write(file, part, size))?;
                 checksum = crc32c_append(checksum, part);
                 size += part.len() as u64;
@@ -259,7 +259,12 @@ impl Blocks {
         Ok(())
     }
 
-    fn cut_file(&self, source: &InputData, stamp: &Stamp, emit: OnBlock<'_>) -> io::Result<()> {
+    fn cut_file(
+        &self,
+        source: &InputData,
+        stamp: &FileSnapshot,
+        emit: OnBlock<'_>,
+    ) -> io::Result<()> {
         let records = &self.splitting.records;
         let from = |at: u64| {
             (&*source.file).seek(SeekFrom::Start(at)).map(|_| (&*source.file).take(stamp.size - at))
@@ -272,14 +277,14 @@ impl Blocks {
         let mut start = header.len() as u64;
         while start < stamp.size {
             let mut end = start;
-            let mut fill = self.full_block_rule();
-            if let Fill::Bytes(least) = fill
+            let mut fill = self.block_limit();
+            if let BlockLimit::Bytes(least) = fill
                 && !records.need_full_scan()
             {
                 let skipped =
                     least.saturating_sub(records.end.len() as u64 + 1).min(stamp.size - start);
                 end += skipped;
-                fill = Fill::Bytes(least - skipped);
+                fill = BlockLimit::Bytes(least - skipped);
                 cutter = Cutter::new(from(end)?);
             }
 
@@ -329,7 +334,7 @@ impl Blocks {
 
         let mut header = Vec::new();
         if *header_lines > 0 {
-            cutter.next_block(&lines, Fill::Records(*header_lines), |part| {
+            cutter.next_block(&lines, BlockLimit::Records(*header_lines), |part| {
                 header.extend(part);
                 let is_whole = header.len() <= HEADER_BYTES_MAX;
                 is_whole.then_some(()).ok_or_else(|| io::Error::other("its header exceeds 16 MiB"))
@@ -344,14 +349,14 @@ impl Blocks {
         Ok(source.header.get_or_init(|| header))
     }
 
-    pub(super) fn full_block_rule(&self) -> Fill {
+    pub(super) fn block_limit(&self) -> BlockLimit {
         let sizes = self.sources.iter().flat_map(|source| &source.stamp).map(|stamp| stamp.size);
         match self.splitting.size {
-            BlockSize::Bytes(bytes) => Fill::Bytes(bytes),
-            BlockSize::Records(count) => Fill::Records(count),
-            BlockSize::Count(count) => {
-                Fill::Bytes(*self.share.get_or_init(|| sizes.sum::<u64>().div_ceil(count).max(1)))
-            }
+            BlockSize::Bytes(bytes) => BlockLimit::Bytes(bytes),
+            BlockSize::Records(count) => BlockLimit::Records(count),
+            BlockSize::Count(count) => BlockLimit::Bytes(
+                *self.share.get_or_init(|| sizes.sum::<u64>().div_ceil(count).max(1)),
+            ),
         }
     }
 
@@ -374,7 +379,7 @@ impl InputData {
         let file =
             file.map_err(|error| Invalid::new(format!("cannot read {path:?}")).cause(error))?;
 
-        let stamp = (!is_stream).then(|| Stamp::of(&file)).transpose().map_err(|error| {
+        let stamp = (!is_stream).then(|| FileSnapshot::of(&file)).transpose().map_err(|error| {
             Invalid::new(format!("--pipepart cannot read parts of {path:?}"))
                 .cause(error)
                 .hint("name a file with -a, or write --pipe")
@@ -392,10 +397,10 @@ impl InputData {
     /// Returns the header and the first record, or their start.
     fn read_start(&self, splitting: &Splitting) -> io::Result<Vec<u8>> {
         let end = splitting.records.end.last().copied().unwrap_or(b'\n');
-        let mut reader = BufReader::with_capacity(START_BYTES_MAX, &*self.file);
+        let mut reader = BufReader::with_capacity(FINGERPRINT_BYTES_MAX, &*self.file);
 
         let mut first = Vec::new();
-        let mut limited = (&mut reader).take(START_BYTES_MAX as u64);
+        let mut limited = (&mut reader).take(FINGERPRINT_BYTES_MAX as u64);
         for _ in 0..=splitting.header_lines {
             if limited.read_until(end, &mut first)? == 0 {
                 break;
@@ -408,7 +413,7 @@ impl InputData {
 
     /// Fails if the file has changed. It may have grown, as a log does.
     fn require_unchanged(&self) -> io::Result<()> {
-        let Some(Stamp { found, size, tail }) = &self.stamp else { return Ok(()) };
+        let Some(FileSnapshot { found, size, tail }) = &self.stamp else { return Ok(()) };
         let now = self.file.metadata()?;
         let is_same = now.len() == found.len() && now.modified()? == found.modified()?;
         if is_same || now.len() > *size && read_tail(&self.file, *size)? == *tail {
@@ -418,7 +423,7 @@ impl InputData {
     }
 }
 
-impl Stamp {
+impl FileSnapshot {
     fn identity(&self) -> String {
         format!("{} {}.{}", self.size, self.found.mtime(), self.found.mtime_nsec())
     }
@@ -435,5 +440,5 @@ impl Stamp {
 }
 
 fn read_tail(file: &File, size: u64) -> io::Result<Vec<u8>> {
-    read(file, size.saturating_sub(TAIL_BYTES)..size)
+    read_range(file, size.saturating_sub(TAIL_BYTES)..size)
 }

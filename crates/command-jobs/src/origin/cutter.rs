@@ -19,7 +19,7 @@ pub struct Records {
 
 /// When a block is full.
 #[derive(Clone, Copy)]
-pub(super) enum Fill {
+pub(super) enum BlockLimit {
     Bytes(u64),
     Records(u64),
 }
@@ -57,7 +57,7 @@ impl<R: Read> Cutter<R> {
     pub(super) fn next_block(
         &mut self,
         records: &Records,
-        fill: Fill,
+        fill: BlockLimit,
         mut sink: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<u64> {
         let separator = [&records.end[..], &records.start].concat();
@@ -100,7 +100,7 @@ impl<R: Read> Cutter<R> {
 struct BlockEndSearch<'a> {
     records: &'a Records,
     separator: Vec<u8>,
-    fill: Fill,
+    fill: BlockLimit,
     /// The bytes and separators that the block has so far.
     size: u64,
     count: u64,
@@ -134,7 +134,9 @@ impl BlockEndSearch<'_> {
     fn advance(&mut self, bytes: &[u8]) -> (usize, bool) {
         let Records { end, group, is_csv, .. } = self.records;
         let skipped = match self.fill {
-            Fill::Bytes(least) if *group == 1 => least.saturating_sub(self.size + end.len() as u64),
+            BlockLimit::Bytes(least) if *group == 1 => {
+                least.saturating_sub(self.size + end.len() as u64)
+            }
             _ => 0,
         };
         let skipped = skipped.min(bytes.len() as u64) as usize;
@@ -151,8 +153,8 @@ impl BlockEndSearch<'_> {
             if size > 0 && self.place != CsvPosition::Quoted {
                 self.count += 1;
                 let is_full = match self.fill {
-                    Fill::Bytes(least) => size >= least,
-                    Fill::Records(count) => self.count / group >= count,
+                    BlockLimit::Bytes(least) => size >= least,
+                    BlockLimit::Records(count) => self.count / group >= count,
                 };
                 if is_full && self.count.is_multiple_of(*group) {
                     return (cut, true);
@@ -174,13 +176,13 @@ impl BlockEndSearch<'_> {
 #[test]
 fn blocks_do_not_depend_on_how_the_bytes_arrive() {
     for (end, start, group, fill, expected) in [
-        ("\n", "", 1, Fill::Bytes(4), "a\nb\n|a long one\n|c\ndd\n|e"),
-        ("\n", "", 2, Fill::Bytes(5), "a\nb\nc\nd\n|e\nf\n"),
-        ("\n", "", 1, Fill::Records(1), "a,\"b\n\"\"c\"\n|d\n"),
-        ("\n", "", 1, Fill::Records(1), "a,5\" x\n|b; \"p\nq\"\n|c\n"),
-        ("\n", ">", 1, Fill::Bytes(1), ">a>b\nAC\n|>c\nG\nT\n"),
-        ("", "<r>", 1, Fill::Records(2), "<r>1<r>2|<r>3<r>4|<r>5<r"),
-        ("", "", 1, Fill::Bytes(3), "abc|def|g"),
+        ("\n", "", 1, BlockLimit::Bytes(4), "a\nb\n|a long one\n|c\ndd\n|e"),
+        ("\n", "", 2, BlockLimit::Bytes(5), "a\nb\nc\nd\n|e\nf\n"),
+        ("\n", "", 1, BlockLimit::Records(1), "a,\"b\n\"\"c\"\n|d\n"),
+        ("\n", "", 1, BlockLimit::Records(1), "a,5\" x\n|b; \"p\nq\"\n|c\n"),
+        ("\n", ">", 1, BlockLimit::Bytes(1), ">a>b\nAC\n|>c\nG\nT\n"),
+        ("", "<r>", 1, BlockLimit::Records(2), "<r>1<r>2|<r>3<r>4|<r>5<r"),
+        ("", "", 1, BlockLimit::Bytes(3), "abc|def|g"),
     ] {
         let records = Records { end: end.into(), start: start.into(), group, is_csv: true };
         let text = expected.replace('|', "").into_bytes();

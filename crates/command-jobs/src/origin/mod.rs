@@ -30,10 +30,10 @@ use self::printed::{OutputByTask, TaskOutput};
 pub(crate) use self::returns::Attempt;
 use self::returns::ReturnedFiles;
 pub(crate) use self::stamp::FileVersions;
+pub use self::transit::OutputBypass;
 pub(crate) use self::transit::StreamId;
-pub use self::transit::Transit;
 use crate::Invalid;
-use crate::history::Stale;
+use crate::history::StaleTask;
 use crate::host::BlockStream;
 use crate::indices::Indices;
 use crate::inputs::Inputs;
@@ -41,14 +41,14 @@ use crate::link::tree::is_staging;
 use crate::pattern::Pattern;
 use crate::protocol::{AttemptError, JobPlan, RunOrder};
 use crate::sent::base::BaseFile;
-use crate::sent::with_cause;
+use crate::sent::message_with_cause;
 use crate::stored::{CommandJob, Description, FinishedCommand, Output, Parameters, Text};
 use crate::template::Row;
 
 pub struct Origin {
     rules: PathRules,
     pub(crate) returns: ReturnedFiles,
-    pub transit: Transit,
+    pub transit: OutputBypass,
     blocks: Option<Arc<Blocks>>,
     bases: OnceCell<Vec<BaseFile>>,
     failure: watch::Sender<Option<String>>,
@@ -62,9 +62,9 @@ pub struct Earlier {
     /// The paths that exist only because tasks have returned them.
     created: HashSet<Vec<u8>>,
     /// The tasks whose transferred files have changed since.
-    pub changed: Vec<Stale>,
+    pub changed: Vec<StaleTask>,
     /// Those that could run again, and whose returned files are gone.
-    pub missing: Vec<Stale>,
+    pub missing: Vec<StaleTask>,
     /// Whether a finished task has output that went only to the printer.
     pub lacks_output: bool,
     parts: OutputByTask,
@@ -93,7 +93,7 @@ impl Origin {
         Ok(Arc::new(Self {
             rules: PathRules::new(description)?,
             returns: ReturnedFiles::new(name),
-            transit: Transit::default(),
+            transit: OutputBypass::default(),
             blocks: blocks.map(Arc::new),
             bases: OnceCell::new(),
             failure: watch::Sender::new(None),
@@ -119,13 +119,14 @@ impl Origin {
         while let Some(task) = results.try_next().await? {
             if self.blocks.is_some() && !(retries_failed && task.failure.is_some()) {
                 earlier.finished.insert(task.index);
-                earlier.lacks_output |= task.output.as_ref().is_some_and(Output::has_passed_stream);
+                earlier.lacks_output |=
+                    task.output.as_ref().is_some_and(Output::has_unstored_stream);
             }
             if self.blocks.is_some() {
                 earlier.parts.insert(task.index, TaskOutput::of(&task, self.rules.has_returns()));
             }
 
-            let paths = self.returned_by(&task);
+            let paths = self.paths_returned_by(&task);
             self.returns.record_earlier_files(task.index, &paths, retired.contains(task.index));
             let positions = task.output.iter().flat_map(|output| &output.new_paths);
             earlier.created.extend(positions.filter_map(|at| Some(paths.get(*at)?.0.clone())));
@@ -133,7 +134,7 @@ impl Origin {
                 continue;
             }
 
-            let stale = |path| Stale { index: task.index, path };
+            let stale = |path| StaleTask { index: task.index, path };
             match self.find_change(status.id, &task).await {
                 Some(Change::Transfers(paths)) => changed.push((task.index, paths)),
                 Some(Change::Gone(path)) => earlier.missing.push(stale(path)),
@@ -146,13 +147,13 @@ impl Origin {
             !paths.iter().any(|path| self.returns.others_return_into(path.as_path(), *index))
         });
         let stale =
-            |(index, mut paths): (u64, Vec<Text>)| Some(Stale { index, path: paths.pop()? });
+            |(index, mut paths): (u64, Vec<Text>)| Some(StaleTask { index, path: paths.pop()? });
         earlier.changed = changed.into_iter().filter_map(stale).collect();
         Ok(earlier)
     }
 
     /// Lets other tasks return the files of these.
-    pub fn retire(&self, indices: &Indices) {
+    pub fn release_returned_paths(&self, indices: &Indices) {
         self.returns.forget_tasks(indices);
     }
 
@@ -181,9 +182,9 @@ impl Origin {
     }
 
     pub fn block_bytes(&self) -> Option<u64> {
-        match self.blocks.as_ref()?.full_block_rule() {
-            cutter::Fill::Bytes(bytes) => Some(bytes),
-            cutter::Fill::Records(_) => None,
+        match self.blocks.as_ref()?.block_limit() {
+            cutter::BlockLimit::Bytes(bytes) => Some(bytes),
+            cutter::BlockLimit::Records(_) => None,
         }
     }
 
@@ -205,7 +206,7 @@ impl Origin {
         let mut results = job.results();
         while let Some(task) = results.try_next().await? {
             // The line can lack the input of an earlier task, whose files then do not matter.
-            if !self.returns.is_earlier(task.index) {
+            if !self.returns.is_from_earlier_run(task.index) {
                 self.settle(id, &task).await?;
             }
         }
@@ -216,13 +217,13 @@ impl Origin {
     #[compile_once]
     pub async fn finish(self: &Arc<Self>) -> Result<(), Error> {
         let origin = self.clone();
-        blocking(move || origin.returns.remove_discarded()).await
+        blocking(move || origin.returns.clean_up_and_verify()).await
     }
 
     /// Puts the returned files of a task in their places, and frees its block. It can be repeated.
     pub async fn settle(self: &Arc<Self>, id: u32, task: &FinishedCommand) -> Result<(), Error> {
         self.blocks.iter().for_each(|blocks| blocks.window.free_block(task.index));
-        let paths = self.returned_by(task);
+        let paths = self.paths_returned_by(task);
         let Some(output) = task.output.as_ref().filter(|_| !paths.is_empty()) else {
             return Ok(());
         };
@@ -257,7 +258,9 @@ impl Origin {
             for path in &files.common {
                 let read =
                     BaseFile::read(plan.description.folder.as_path().join(path.as_path())).await;
-                bases.push(read.map_err(|error| format!("--basefile: {}", with_cause(&error)))?);
+                bases.push(
+                    read.map_err(|error| format!("--basefile: {}", message_with_cause(&error)))?,
+                );
             }
 
             if Some(blocking(move || files.common_stamp()).await) == plan.parameters.common_stamp {
@@ -277,7 +280,7 @@ impl Origin {
     }
 
     /// Adds its paths to an order, and returns its block.
-    pub(crate) fn complete_order(
+    pub(crate) fn add_paths_and_block(
         &self,
         order: &mut RunOrder,
     ) -> Result<Option<BlockStream<'static>>, AttemptError> {
@@ -298,7 +301,7 @@ impl Origin {
     async fn find_change(self: &Arc<Self>, job: u32, task: &FinishedCommand) -> Option<Change> {
         let output = task.output.as_ref().filter(|_| task.failure.is_none())?;
         let [transfers, _] = self.rules.plan_transfers(&mut task.input.clone(), task.index).ok()?;
-        let returns = self.returned_by(task);
+        let returns = self.paths_returned_by(task);
         let attempt = Attempt { job, index: task.index, token: output.token };
         if transfers.is_empty() && returns.is_empty() {
             return None;
@@ -320,14 +323,15 @@ impl Origin {
                 return Some(Change::Gone(path.clone()));
             }
 
-            let now = FileVersions::read(&transfers).stamp_after(&returns, &places, &new_paths);
+            let now =
+                FileVersions::read(&transfers).stamp_after_returns(&returns, &places, &new_paths);
             (now != Ok(then?)).then_some(Change::Transfers(transfers))
         };
         blocking(compare).await
     }
 
     /// Returns the plain paths, and then the matches of the patterns.
-    fn returned_by(&self, task: &FinishedCommand) -> Vec<Text> {
+    fn paths_returned_by(&self, task: &FinishedCommand) -> Vec<Text> {
         if task.failure.is_some() || !self.rules.has_returns() {
             return Vec::new();
         }

@@ -26,7 +26,7 @@ impl PathRules {
 
         let syntax = description.label_syntax();
         let label = |text: &Text| match Label::new(&text.0, &syntax)? {
-            label if label.has_slot() => {
+            label if label.uses_slot_number() => {
                 Err(Invalid::new("a path that travels cannot have {%}").hint("write {#}"))
             }
             _ if text.as_path().is_absolute() => {
@@ -41,7 +41,7 @@ impl PathRules {
 
         for common in &files.common {
             let path = common.as_path();
-            let folder = rules.relative(&common.0)?;
+            let folder = rules.normalize_relative(&common.0)?;
             let mut returns = files.returns.iter().filter_map(|path| rules.normalize(&path.0).ok());
             let is_inside = |returned: &Path| {
                 returned.starts_with(folder.as_path())
@@ -76,8 +76,10 @@ impl PathRules {
 
         self.make_values_relative(input, index)?;
         let [transfers, returns] = self.expand_paths(input, index).map(|paths| {
-            let mut paths =
-                paths.iter().map(|path| self.relative(path)).collect::<Result<Vec<_>, _>>()?;
+            let mut paths = paths
+                .iter()
+                .map(|path| self.normalize_relative(path))
+                .collect::<Result<Vec<_>, _>>()?;
             paths.sort_by(|left, right| left.as_path().cmp(right.as_path()));
             paths.dedup();
             Ok::<_, Invalid>(paths)
@@ -118,7 +120,7 @@ impl PathRules {
         Ok(relative_path(&whole, &self.start))
     }
 
-    fn relative(&self, path: &[u8]) -> Result<Text, Invalid> {
+    fn normalize_relative(&self, path: &[u8]) -> Result<Text, Invalid> {
         match path {
             [] => Err(Invalid::new("a path that travels is empty")),
             [b'/', ..] => Err(absolute_path_error(Text(path.into()).as_path(), &self.start)),

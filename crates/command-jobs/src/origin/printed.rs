@@ -20,7 +20,7 @@ use rustix::fs::{OFlags, XattrFlags, fcntl_getfl, fgetxattr, fremovexattr, fsetx
 
 use super::Earlier;
 use crate::Invalid;
-use crate::host::feed::read;
+use crate::host::feed::read_range;
 use crate::inputs::Inputs;
 use crate::spool::Spool;
 use crate::stored::{FinishedCommand, Input, Printed};
@@ -76,7 +76,7 @@ impl OutputFile {
     }
 
     /// Returns whether standard output is a file with data that `>>` has opened.
-    pub fn follows_data() -> bool {
+    pub fn appends_to_nonempty_file() -> bool {
         let appends = fcntl_getfl(io::stdout()).is_ok_and(|flags| flags.contains(OFlags::APPEND));
         appends && fstat(io::stdout()).is_ok_and(|found| found.st_size > 0)
     }
@@ -86,7 +86,7 @@ impl OutputFile {
     }
 
     /// Returns whether a run was interrupted after it had printed to the file.
-    pub fn is_marked(&self) -> bool {
+    pub fn is_marked_unfinished(&self) -> bool {
         let mut value = [0; 100];
         let length = fgetxattr(&self.file, MARK_ATTRIBUTE, &mut value).unwrap_or(0);
         let start = serde_json::from_slice(&value[..length]).ok();
@@ -96,12 +96,12 @@ impl OutputFile {
     }
 
     /// Marks the output as unfinished, once there is some. Not every disk can do that.
-    pub fn mark(&self) {
+    pub fn mark_unfinished(&self) {
         let at = self.printed.offset;
         let end = self.file.metadata().map_or(0, |found| found.len()).min(at + MARKED_BYTES_MAX);
         if end > at {
             self.marking.call_once(|| {
-                let Ok(start) = read(&self.file, at..end) else { return };
+                let Ok(start) = read_range(&self.file, at..end) else { return };
                 let value = serde_json::json!([at, start.len(), crc32c(&start)]).to_string();
                 let _ =
                     fsetxattr(&self.file, MARK_ATTRIBUTE, value.as_bytes(), XattrFlags::empty());
@@ -109,7 +109,7 @@ impl OutputFile {
         }
     }
 
-    pub fn unmark(&self) {
+    pub fn clear_unfinished_mark(&self) {
         let _ = fremovexattr(&self.file, MARK_ATTRIBUTE);
     }
 
@@ -126,7 +126,7 @@ impl OutputFile {
 
         let mut printed = recorded;
         while let Some(part) = earlier.parts.get(&printed.tasks).filter(|part| part.is_settled)
-            && self.has_part(printed.end_offset(), part)?
+            && self.has_task_output_at(printed.end_offset(), part)?
         {
             printed.add(part);
         }
@@ -135,7 +135,9 @@ impl OutputFile {
         let rest = printed.end_offset()..size;
         let mut later_parts = earlier.parts.range(printed.tasks..).map(|(_, part)| part);
         let begins_with_next = match later_parts.find(|part| part.bytes > 0) {
-            Some(part) => size - rest.start < part.bytes || self.has_part(rest.start, part)?,
+            Some(part) => {
+                size - rest.start < part.bytes || self.has_task_output_at(rest.start, part)?
+            }
             None => false,
         };
 
@@ -185,7 +187,7 @@ impl OutputFile {
         with_end.map(check).filter_map(std::future::ready).boxed()
     }
 
-    fn has_part(&self, at: u64, part: &TaskOutput) -> Result<bool, Invalid> {
+    fn has_task_output_at(&self, at: u64, part: &TaskOutput) -> Result<bool, Invalid> {
         part.checksum.map_or(Ok(false), |checksum| self.has_bytes_at(at, part.bytes, checksum))
     }
 
@@ -197,7 +199,7 @@ impl OutputFile {
 
         let mut found = 0;
         for start in (at..end).step_by(CHUNK_BYTES as usize) {
-            let chunk = read(&self.file, start..end.min(start + CHUNK_BYTES));
+            let chunk = read_range(&self.file, start..end.min(start + CHUNK_BYTES));
             found = crc32c_append(found, &chunk.map_err(read_error)?);
         }
         Ok(bytes == 0 || found == checksum)

@@ -78,7 +78,7 @@ impl ReturnedFiles {
         self.owners.lock().retain(|_, owner| !indices.contains(*owner));
     }
 
-    pub(super) fn is_earlier(&self, index: u64) -> bool {
+    pub(super) fn is_from_earlier_run(&self, index: u64) -> bool {
         self.progress.lock().earlier.contains(&index)
     }
 
@@ -134,7 +134,7 @@ impl ReturnedFiles {
         let places = self.staging_paths(attempt, paths);
         let paths = paths.to_vec();
         let new_paths = new_paths.to_vec();
-        blocking(move || transfers.stamp_after(&paths, &places, &new_paths)).await
+        blocking(move || transfers.stamp_after_returns(&paths, &places, &new_paths)).await
     }
 
     /// Renames the files of an attempt that has counted. It blocks.
@@ -165,7 +165,7 @@ impl ReturnedFiles {
 
     /// Removes the staged files of discarded attempts, once the job has stopped. It
     /// blocks.
-    pub(super) fn remove_discarded(&self) -> Result<(), Error> {
+    pub(super) fn clean_up_and_verify(&self) -> Result<(), Error> {
         let folders = self.folders.lock().clone();
         folders.iter().for_each(|folder| scratch::remove(folder));
 
@@ -293,7 +293,8 @@ fn is_identical(place: &Path, path: &Path) -> io::Result<bool> {
     let returned = File::open(place)?;
     let present = File::open(path)?;
     feed::chunks(0..size).try_fold(true, |is_same, chunk| {
-        Ok(is_same && feed::read(&returned, chunk.clone())? == feed::read(&present, chunk)?)
+        Ok(is_same
+            && feed::read_range(&returned, chunk.clone())? == feed::read_range(&present, chunk)?)
     })
 }
 
@@ -304,7 +305,7 @@ fn write_error(path: &Path, error: &io::Error) -> AttemptError {
         io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::PermissionDenied => {
             AttemptError::OfSubmitter(reason)
         }
-        _ if scratch::is_full(error) => AttemptError::OfSubmitter(reason),
+        _ if scratch::is_disk_full_error(error) => AttemptError::OfSubmitter(reason),
         _ => AttemptError::OfTask(reason),
     }
 }

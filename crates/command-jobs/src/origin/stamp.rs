@@ -28,16 +28,19 @@ impl Files {
 
 impl FileVersions {
     pub(crate) fn read(roots: &[Text]) -> Self {
-        let files = roots.iter().flat_map(|root| walk(root.as_path(), plain(root)));
+        let files = roots.iter().flat_map(|root| walk(root.as_path(), without_dot_prefix(root)));
         let files = files.map(|(path, place)| (path, version(&place))).collect();
-        Self { roots: roots.iter().map(|root| plain(root).to_owned()).collect(), files }
+        Self {
+            roots: roots.iter().map(|root| without_dot_prefix(root).to_owned()).collect(),
+            files,
+        }
     }
 
     /// Returns the stamp that the files have once a task's `returns` have come from their `places`.
     /// Those at the positions `new_paths` were no input of the task, and do not count.
     ///
     /// Fails with the path of a file that has changed, and that a returned one would overwrite.
-    pub(super) fn stamp_after(
+    pub(super) fn stamp_after_returns(
         mut self,
         returns: &[Text],
         places: &[PathBuf],
@@ -45,7 +48,7 @@ impl FileVersions {
     ) -> Result<u32, PathBuf> {
         let mut returned = BTreeMap::new();
         for (path, place) in returns.iter().zip(places) {
-            for (path, staged) in walk(place, plain(path)) {
+            for (path, staged) in walk(place, without_dot_prefix(path)) {
                 let sent = self.files.get(&path).copied();
                 if sent
                     .is_some_and(|sent| sent != version(&path) || is_edited_since(&path, &staged))
@@ -60,7 +63,7 @@ impl FileVersions {
         let created = Vec::from_iter(new_paths.iter().filter_map(|at| returns.get(*at)));
         self.files.retain(|path, _| {
             self.roots.iter().any(|root| path.starts_with(root))
-                && !created.iter().any(|created| path.starts_with(plain(created)))
+                && !created.iter().any(|created| path.starts_with(without_dot_prefix(created)))
         });
         Ok(self.stamp())
     }
@@ -95,7 +98,7 @@ fn walk(place: &Path, name: &Path) -> impl Iterator<Item = (PathBuf, PathBuf)> {
     })
 }
 
-fn plain(path: &Text) -> &Path {
+fn without_dot_prefix(path: &Text) -> &Path {
     path.as_path().strip_prefix(".").unwrap_or_else(|_| path.as_path())
 }
 
@@ -106,8 +109,9 @@ fn an_edit_after_the_arrival_of_a_returned_file_is_a_conflict() -> std::io::Resu
     std::fs::write(&path, "sent")?;
     std::fs::write(&staged, "returned")?;
     let paths = [Text::of_path(&path)];
-    let stamp =
-        || FileVersions::read(&paths).stamp_after(&paths, std::slice::from_ref(&staged), &[]);
+    let stamp = || {
+        FileVersions::read(&paths).stamp_after_returns(&paths, std::slice::from_ref(&staged), &[])
+    };
     let before_rename = stamp();
     while path.metadata()?.modified()? <= staged.metadata()?.modified()? {
         std::fs::write(&path, "edited")?;

@@ -11,11 +11,11 @@ use crate::spool::Spool;
 
 /// A stream up to this size is always stored, so that a job that prints only counts or messages
 /// never starts over.
-const SMALL_BYTES: u64 = 4 << 10;
+const ALWAYS_STORED_BYTES_MAX: u64 = 4 << 10;
 /// The number of streams that may wait for the printer before further tasks do.
 const UNPRINTED_STREAMS_MAX: usize = 128;
 
-pub struct Transit(watch::Sender<State>);
+pub struct OutputBypass(watch::Sender<State>);
 
 struct State {
     /// How much more the engine may get.
@@ -32,26 +32,26 @@ pub(crate) struct StreamId {
     pub(crate) stream: usize,
 }
 
-impl Default for Transit {
+impl Default for OutputBypass {
     fn default() -> Self {
         let state = State { allowance: u64::MAX, is_used: false, waiting: BTreeMap::new() };
         Self(watch::Sender::new(state))
     }
 }
 
-impl Transit {
+impl OutputBypass {
     /// Sets how much output this run stores. It has no limit otherwise.
     pub fn store_at_most(&self, bytes: u64) {
         self.0.send_modify(|state| state.allowance = bytes);
     }
 
     /// Stores no further output, because the engine lacks that of earlier tasks.
-    pub fn pass_all(&self) {
+    pub fn stop_storing(&self) {
         self.0.send_modify(|state| state.is_used = true);
     }
 
     /// Returns whether the engine lacks some output.
-    pub fn is_used(&self) -> bool {
+    pub fn is_bypassing(&self) -> bool {
         self.0.borrow().is_used
     }
 
@@ -71,7 +71,7 @@ impl Transit {
     /// Keeps `spool` for the printer if the engine must not get it. Returns whether it does.
     pub(crate) fn keep_for_printer(&self, key: StreamId, spool: &Spool) -> bool {
         let size = spool.size();
-        if size <= SMALL_BYTES {
+        if size <= ALWAYS_STORED_BYTES_MAX {
             return false;
         }
 

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::scratch::{ScratchFolder, is_full, waiting_bytes_max};
+use crate::scratch::{ScratchFolder, is_disk_full_error, waiting_bytes_max};
 
 /// The number of blocks by which the reading runs ahead, unless the slots need more.
 const READ_AHEAD_BLOCKS_MAX: usize = 1000;
@@ -32,7 +32,7 @@ struct State {
 
 impl BlockWindow {
     /// Blocks until there is room, and creates the file of a block.
-    pub(super) fn create(&self, index: u64) -> io::Result<File> {
+    pub(super) fn wait_and_create_block(&self, index: u64) -> io::Result<File> {
         let mut state = self.state.lock();
         self.changed.wait_while(&mut state, |state| !state.has_room());
         if state.folder.is_none() && !state.is_closed {
@@ -47,7 +47,7 @@ impl BlockWindow {
             let before = self.state.lock().blocks.len();
             let Err(error) = file.write_all_at(bytes, at) else { return Ok(()) };
             let mut state = self.state.lock();
-            if !is_full(&error) || before == 0 || state.is_unlimited {
+            if !is_disk_full_error(&error) || before == 0 || state.is_unlimited {
                 return Err(write_error(error));
             }
             self.changed.wait_while(&mut state, |state| state.blocks.len() == before);

@@ -16,16 +16,16 @@ pub(super) struct NodeResources {
 
 /// Returns the grants of `job`. The listing of an array or of a heterogeneous job has other jobs
 /// too.
-pub(super) fn read(listing: &str, job: &str) -> Vec<NodeResources> {
+pub(super) fn parse_job_listing(listing: &str, job: &str) -> Vec<NodeResources> {
     let title = format!("JobId={job} ");
     let record = listing.lines().skip_while(|line| !line.starts_with(&title)).skip(1);
-    record.take_while(|line| !line.starts_with("JobId=")).filter_map(read_line).collect()
+    record.take_while(|line| !line.starts_with("JobId=")).filter_map(parse_node_line).collect()
 }
 
-fn read_line(line: &str) -> Option<NodeResources> {
+fn parse_node_line(line: &str) -> Option<NodeResources> {
     let field = |name| line.split_whitespace().find_map(|field| field.strip_prefix(name));
     let nodes = field("Nodes=")?.to_owned();
-    let cores = field("CPU_IDs=")?.split(',').map(count_range).sum::<Option<u32>>()?;
+    let cores = field("CPU_IDs=")?.split(',').map(range_length).sum::<Option<u32>>()?;
     let mebibytes = field("Mem=").and_then(|size| size.parse().ok()).unwrap_or(0);
 
     let device = Regex::new(r"([^,()]+:\d+)\(IDX:").expect("it is valid");
@@ -35,7 +35,7 @@ fn read_line(line: &str) -> Option<NodeResources> {
 }
 
 /// Reads `4-7` as 4.
-fn count_range(range: &str) -> Option<u32> {
+fn range_length(range: &str) -> Option<u32> {
     let (first, last) = range.split_once('-').unwrap_or((range, range));
     Some(last.parse::<u32>().ok()?.checked_sub(first.parse().ok()?)? + 1)
 }
@@ -56,5 +56,5 @@ JobId=18 ArrayJobId=1 ArrayTaskId=3 JobName=sweep
     let devices = vec!["gpu:a100:2".to_owned(), "gpu:t4:1".to_owned()];
     let first = NodeResources { nodes: "n[1-2]".into(), cores: 6, mebibytes: 200, devices };
     let second = NodeResources { nodes: "n3".into(), cores: 1, mebibytes: 0, devices: Vec::new() };
-    assert_eq!(read(listing, "1"), [first, second]);
+    assert_eq!(parse_job_listing(listing, "1"), [first, second]);
 }

@@ -109,7 +109,7 @@ impl Logins {
             return Ok(());
         }
 
-        let (host, port) = split_port(&target).ok_or_else(invalid)?;
+        let (host, port) = parse_host_and_port(&target).ok_or_else(invalid)?;
         let mut command = if words.is_empty() { self.ssh.clone() } else { words.clone() };
         let is_ssh = |word: &String| Path::new(word).ends_with("ssh");
         if !words.first().is_none_or(is_ssh) {
@@ -134,7 +134,7 @@ impl Logins {
 }
 
 /// Accepts only names that mean nothing to a shell, because `ProxyCommand` passes them to one.
-fn split_port(target: &str) -> Option<(String, Option<u16>)> {
+fn parse_host_and_port(target: &str) -> Option<(String, Option<u16>)> {
     let (user, place) = target.split_at(target.rfind('@').map_or(0, |at| at + 1));
     let (host, port) = match place.rsplit_once(':') {
         Some((host, port)) if host.ends_with(']') || !host.contains(':') => {

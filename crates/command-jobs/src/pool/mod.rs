@@ -37,7 +37,7 @@ use self::reconnector::Reconnector;
 pub use self::sbatch::Sbatch;
 pub(crate) use self::shell::Agent;
 use self::shell::{Connection, Shell};
-use self::work::Commands;
+use self::work::CommandTasks;
 pub(crate) use self::work::{Preparation, PreparedMachine, TaskKind};
 use crate::link::{Link, LinkEnding, Mode};
 pub use crate::machine_states::MachineStates;
@@ -73,7 +73,7 @@ pub struct Pool<'a> {
     setup: Option<&'a str>,
     /// How long the tasks of an ssh host outlast a silent connection.
     grace: Duration,
-    /// How long the first machines wait for the others. See [`MachineStates::first_answers`].
+    /// How long the first machines wait for the others.
     patience: Duration,
     /// The number of tasks that the newest node of Slurm runs at once, or zero.
     latest_size: AtomicU32,
@@ -100,7 +100,7 @@ impl Sources {
         needs: Option<Resources>,
         limits: (usize, Duration),
     ) -> Result<(), Invalid> {
-        if let Some(job) = slurm::own_job().filter(|_| options.is_none()) {
+        if let Some(job) = slurm::current_job_id().filter(|_| options.is_none()) {
             let unknown = Invalid::new("cannot list the nodes of this Slurm allocation");
             self.logins.extend(slurm::nodes_of(&job).await.map_err(|error| unknown.cause(error))?);
         } else {
@@ -122,14 +122,20 @@ impl<'a> Pool<'a> {
         slots: SlotCount,
         warn: Warn,
     ) -> Self {
-        let work = Commands { assignment, submitter };
-        let pool =
-            Self::of(client, work, &assignment.status, &submitter.seats, submitter.lease, warn);
+        let work = CommandTasks { assignment, submitter };
+        let pool = Self::for_task_kind(
+            client,
+            work,
+            &assignment.status,
+            &submitter.seats,
+            submitter.lease,
+            warn,
+        );
         Self { slots, ..pool }
     }
 
     /// Returns a pool whose machines run a task on each core.
-    pub(crate) fn of(
+    pub(crate) fn for_task_kind(
         client: &'a Client,
         work: impl TaskKind + 'a,
         status: &'a Status,
@@ -162,14 +168,14 @@ impl<'a> Pool<'a> {
 
     /// Sets how long the tasks of an ssh host outlast a silent connection.
     #[must_use]
-    pub const fn with_grace(mut self, grace: Duration) -> Self {
+    pub const fn with_reconnect_grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
     }
 
-    /// Sets how long a machine waits for the [first answers](MachineStates::first_answers) of all.
+    /// Sets how long a machine waits for the first answers of all.
     #[must_use]
-    pub const fn with_patience(mut self, patience: Duration) -> Self {
+    pub const fn with_startup_wait(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
     }
@@ -197,8 +203,9 @@ impl<'a> Pool<'a> {
         let logins = try_join_all(
             sources.logins.iter().map(|login| Box::pin(self.keep_machine_working(login))),
         );
-        let sbatch =
-            try_join_all(sources.sbatch.iter().map(|sbatch| Box::pin(sbatch.follow_backlog(self))));
+        let sbatch = try_join_all(
+            sources.sbatch.iter().map(|sbatch| Box::pin(sbatch.scale_to_backlog(self))),
+        );
         let guests = try_join_all(
             sources.guests.iter().map(|address| Box::pin(self.accept_workers(address))),
         );
@@ -229,7 +236,9 @@ impl<'a> Pool<'a> {
                     machine_states.set(name, State::Unfit(reason));
                     break;
                 }
-                StopReason::Unreachable(reason) if login.is_node && slurm::says_ended(&reason) => {
+                StopReason::Unreachable(reason)
+                    if login.is_node && slurm::is_job_ended_message(&reason) =>
+                {
                     machine_states.set(name, State::Unfit("its allocation has ended".to_owned()));
                     break;
                 }
@@ -310,7 +319,7 @@ impl<'a> Pool<'a> {
     ) -> Result<(StopReason, Option<String>), Error> {
         let link = Link::new(connection, Mode::Client);
         let end = link.ended();
-        let ending = self.use_link(link, Some(login), idle, shell.has_crashed()).await?;
+        let ending = self.dispatch_over_link(link, Some(login), idle, shell.has_crashed()).await?;
 
         let exit_message = match end.await {
             LinkEnding::Silent => {
@@ -330,7 +339,8 @@ impl<'a> Pool<'a> {
     ) -> Result<(StopReason, Option<String>), Error> {
         let (link, session) = Link::resumable(Mode::Client);
         let (crash, has_crashed) = oneshot::channel();
-        let work = self.use_link(link, Some(login), None, has_crashed.map(|told| told.is_ok()));
+        let work =
+            self.dispatch_over_link(link, Some(login), None, has_crashed.map(|told| told.is_ok()));
 
         let (ending, exit_message) =
             tokio::join!(work, reconnector.keep_connected(session, first, crash));
@@ -347,7 +357,7 @@ impl<'a> Pool<'a> {
                 connection = meeting.next() => {
                     let link = Link::new(connection?, Mode::Client);
                     let has_crashed = link.ended().map(|end| end == LinkEnding::Closed);
-                    guests.push(self.use_link(link, None, None, has_crashed));
+                    guests.push(self.dispatch_over_link(link, None, None, has_crashed));
                 }
             }
         }
@@ -355,7 +365,7 @@ impl<'a> Pool<'a> {
 
     /// Gives tasks to the machine at `link`. One without a `login` runs `althing work`, which lists
     /// itself in the roster.
-    async fn use_link(
+    async fn dispatch_over_link(
         &self,
         link: Link,
         login: Option<&Login>,
@@ -390,8 +400,10 @@ impl<'a> Pool<'a> {
         let worker = if login.is_some() { worker } else { worker.unlisted() };
         let contact = briefed.contact();
         let member = MachineWorker::new(self.client, &name, worker, &contact.tasks, self.warn);
-        let _working = self.machine_states.count_link(&name);
-        self.stop.run_until_cancelled(self.machine_states.first_answers(self.patience)).await;
+        let _working = self.machine_states.register_link(&name);
+        self.stop
+            .run_until_cancelled(self.machine_states.wait_for_first_answers(self.patience))
+            .await;
 
         let status = self.status;
         let work = briefed.dispatch(&member, status.id, &ready, &self.stop);
@@ -399,8 +411,8 @@ impl<'a> Pool<'a> {
         tokio::select! {
             biased;
             never = member.publish_in_roster() => match never {},
-            never = drain_at_end(&member, contact, idle, &mut ending) => match never {},
-            result = member.join_job(status, work) => result?,
+            never = drain_on_stop_reason(&member, contact, idle, &mut ending) => match never {},
+            result = member.list_job_during(status, work) => result?,
         }
 
         contact.link.close();
@@ -418,7 +430,7 @@ impl<'a> Pool<'a> {
 
 const CONNECTION_CLOSED: &str = "the connection has closed";
 
-async fn drain_at_end(
+async fn drain_on_stop_reason(
     member: &MachineWorker,
     contact: &HostContact,
     idle: Option<Duration>,

@@ -19,7 +19,7 @@ use crate::link::{Disconnect, LinkEnding, Session};
 /// The first and the longest pause between two logins.
 const LOGIN_PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(10));
 /// A longer time could overflow the clock.
-const WAIT_MAX: Duration = Duration::from_hours(365 * 24);
+const OUTAGE_WAIT_MAX: Duration = Duration::from_hours(365 * 24);
 
 pub(super) struct Reconnector<'a> {
     login: &'a Login,
@@ -116,7 +116,7 @@ impl<'a> Reconnector<'a> {
     }
 
     fn begin_outage(&self, end: LinkEnding, lease: Duration) -> Outage {
-        let after = |wait| Instant::now() + Duration::min(wait, WAIT_MAX);
+        let after = |wait| Instant::now() + Duration::min(wait, OUTAGE_WAIT_MAX);
         if end == LinkEnding::Closed {
             return Outage {
                 deadline: after(self.grace.min(lease)),

@@ -95,7 +95,7 @@ impl Sbatch {
         Ok(Self { options, task_cores: needs.map_or(0, |needs| needs.cores), workers_max, idle })
     }
 
-    pub(super) async fn follow_backlog(&self, pool: &Pool<'_>) -> Result<(), Error> {
+    pub(super) async fn scale_to_backlog(&self, pool: &Pool<'_>) -> Result<(), Error> {
         let scaler =
             Scaler { settings: self, pool, running: Cell::new(0), early_ends: RefCell::default() };
 
@@ -108,7 +108,7 @@ impl Sbatch {
         let submit = async {
             let mut queued = Vec::new();
             let given_up =
-                pool.stop.run_until_cancelled(scaler.submit(&mut queued, granting)).await;
+                pool.stop.run_until_cancelled(scaler.keep_submitting(&mut queued, granting)).await;
             join_all(queued.into_iter().map(Allocation::cancel)).await;
             if let Some(reason) = given_up.transpose()? {
                 (pool.warn)(&format!("no further worker is submitted: {reason}"));
@@ -153,7 +153,7 @@ impl Scaler<'_> {
     }
 
     /// Returns only if more workers would not help, with the reason.
-    async fn submit(
+    async fn keep_submitting(
         &self,
         queued: &mut Vec<Allocation>,
         granting: mpsc::Sender<Allocation>,
@@ -253,7 +253,7 @@ impl Scaler<'_> {
             match rows.find(|row| row[0] == allocation.id).as_deref() {
                 Some([_, "RUNNING", ..]) => granted.push(allocation),
                 Some([_, "PENDING" | "CONFIGURING" | "SUSPENDED", cores, why]) => {
-                    self.estimate_size(cores.parse().unwrap_or(1));
+                    self.init_worker_size(cores.parse().unwrap_or(1));
                     self.report_waiting(if *why == "None" { "queued" } else { why });
                     queued.push(allocation);
                 }
@@ -272,7 +272,7 @@ impl Scaler<'_> {
         }
     }
 
-    fn estimate_size(&self, cores: u32) {
+    fn init_worker_size(&self, cores: u32) {
         let fitting = cores.checked_div(self.settings.task_cores).unwrap_or(u32::MAX);
         let size = self.pool.slots.of(cores).min(fitting).max(1);
         // It is set only once, because a worker that has started reports the true size.

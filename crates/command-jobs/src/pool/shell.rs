@@ -84,12 +84,12 @@ impl Shell {
 
         let mut to = child.stdin.take().expect("it is a pipe");
         let mut from = BufReader::new(child.stdout.take().expect("it is a pipe"));
-        let exit = AbortOnDropHandle::new(althing_spawn::task(wait(child)));
+        let exit = AbortOnDropHandle::new(althing_spawn::task(collect_exit(child)));
         let exit = exit.map(Result::unwrap_or_default).boxed().shared();
 
         let start = async {
             if let Some(code) = setup {
-                set_up(code, &mut from, &mut to).await?;
+                run_setup_code(code, &mut from, &mut to).await?;
             }
             match agent {
                 Agent::Installed(code) => start_installed(code, &mut from, &mut to).await,
@@ -174,7 +174,7 @@ impl Exit {
     }
 }
 
-async fn wait(mut child: Child) -> Exit {
+async fn collect_exit(mut child: Child) -> Exit {
     let mut stderr = child.stderr.take().expect("it is a pipe");
     let mut tail = Vec::new();
     let mut read = async || {
@@ -194,7 +194,7 @@ async fn wait(mut child: Child) -> Exit {
 }
 
 /// Replaces the remote shell with one that has the variables which `code` exports.
-async fn set_up(
+async fn run_setup_code(
     code: &str,
     from: &mut BufReader<ChildStdout>,
     to: &mut ChildStdin,

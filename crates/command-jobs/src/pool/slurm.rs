@@ -25,12 +25,12 @@ const STEP_OPTIONS: &str =
     "--nodes=1 --ntasks=1 --overlap --whole --mem=0 --cpu-bind=none --mpi=none --export=ALL";
 
 /// Returns the job in whose allocation this process runs.
-pub(super) fn own_job() -> Option<String> {
+pub(super) fn current_job_id() -> Option<String> {
     env::var("SLURM_JOB_ID").ok()
 }
 
 /// Returns whether this complaint of `srun` means that its job is over.
-pub(super) fn says_ended(complaint: &str) -> bool {
+pub(super) fn is_job_ended_message(complaint: &str) -> bool {
     complaint.contains("Expired or invalid job")
 }
 
@@ -38,7 +38,7 @@ pub(super) fn says_ended(complaint: &str) -> bool {
 pub(super) async fn nodes_of(job: &str) -> Result<Vec<Login>, String> {
     let listing = run_slurm_program("scontrol", &["--details", "show", "job", job]).await?;
     let mut nodes = Vec::new();
-    for grant in grant::read(&listing, job) {
+    for grant in grant::parse_job_listing(&listing, job) {
         let names = if grant.nodes.contains(['[', ',']) {
             run_slurm_program("scontrol", &["show", "hostnames", &grant.nodes]).await?
         } else {

@@ -48,7 +48,7 @@ pub(crate) trait PreparedMachine {
     ) -> LocalBoxFuture<'a, Result<(), Error>>;
 }
 
-pub(super) struct Commands<'a> {
+pub(super) struct CommandTasks<'a> {
     pub(super) assignment: &'a Assignment,
     pub(super) submitter: &'a Submitter,
 }
@@ -58,7 +58,7 @@ struct HostOfCommands<'a> {
     remote: Arc<RemoteHost>,
 }
 
-impl TaskKind for Commands<'_> {
+impl TaskKind for CommandTasks<'_> {
     fn agent_program(&self) -> Agent<'_> {
         Agent::Own { arguments: AGENT_FLAG, path: "" }
     }

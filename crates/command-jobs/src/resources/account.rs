@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 const QUEUE_PLACE_RETENTION: Duration = Duration::from_secs(3);
 
 /// The access of one job to the account.
-pub(crate) struct ResourceAccount {
+pub(crate) struct ResourceLedger {
     capacity: Capacity,
     needs: Resources,
     waiting: Mutex<Option<ResourceGrant>>,
@@ -47,7 +47,7 @@ enum State {
     Running { gpus: Vec<String> },
 }
 
-impl ResourceAccount {
+impl ResourceLedger {
     pub(crate) fn new(capacity: Capacity, needs: Resources) -> Self {
         Self { capacity, needs, waiting: Mutex::new(None) }
     }
@@ -121,7 +121,7 @@ fn register_task(
     let turn = File::open(folder)?;
     turn.try_lock()?;
 
-    let mut ahead = live_entries(folder)?;
+    let mut ahead = prune_and_read_entries(folder)?;
     ahead.retain(|entry| {
         let is_running = matches!(entry.state, State::Running { .. });
         entry.scope == capacity.scope
@@ -162,7 +162,7 @@ fn gpus_if_it_fits(capacity: &Capacity, needs: Resources, ahead: &[Entry]) -> Op
     (has_cores && has_memory && gpus.len() == count(needs)).then_some(gpus)
 }
 
-fn live_entries(folder: &Path) -> io::Result<Vec<Entry>> {
+fn prune_and_read_entries(folder: &Path) -> io::Result<Vec<Entry>> {
     let mut entries = Vec::new();
     for found in folder.read_dir()? {
         let path = found?.path();

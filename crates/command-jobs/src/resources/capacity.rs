@@ -55,7 +55,7 @@ impl Capacity {
             scope: format!("{machine}/{}", owners.join("/")),
             own_cores: declared.cores(),
             cores,
-            gpus: if needs.gpus > Some(0) { parse_gpu_list(listed_gpus).await } else { Vec::new() },
+            gpus: if needs.gpus > Some(0) { detect_gpus(listed_gpus).await } else { Vec::new() },
             memory_bytes: declared.memory_bytes.unwrap_or_else(|| memory_bytes(cores)),
         }
     }
@@ -83,7 +83,7 @@ impl Capacity {
     }
 }
 
-async fn parse_gpu_list(listed: Option<String>) -> Vec<String> {
+async fn detect_gpus(listed: Option<String>) -> Vec<String> {
     if let Some(listed) = listed.or_else(|| env::var(GPU_VARIABLE).ok()) {
         // CUDA reads up to the first invalid name, such as -1 or Slurm's `NoDevFiles`.
         let is_valid = |name: &&str| {

@@ -5,7 +5,7 @@ mod capacity;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::account::{ResourceAccount, ResourceGrant};
+pub(crate) use self::account::{ResourceGrant, ResourceLedger};
 pub(crate) use self::capacity::Capacity;
 pub use self::capacity::Declared;
 

@@ -56,7 +56,7 @@ pub(crate) async fn fetch(
     let parent = place.with_file_name("");
     blocking(move || fs::create_dir_all(parent)).await.map_err(|error| error.to_string())?;
     let fetched = receiver.fetch(&digest, place.clone(), Vec::new()).await;
-    fetched.map_err(|error| super::with_cause(&error))?;
+    fetched.map_err(|error| super::message_with_cause(&error))?;
 
     blocking(move || walk(&place).zip(attributes.as_chunks().0).for_each(apply_attributes)).await;
     Ok(())

@@ -58,11 +58,11 @@ impl CacheSlot {
 
         let digits = sent.iter().flat_map(|sent| sent.digest.chars().take(20));
         let key = format!("{}.{bytes}.", String::from_iter(digits.filter(char::is_ascii_hexdigit)));
-        take_slot(&key, bytes, limit).map_err(|error| cache_error(&root(), error))
+        take_slot_evicting(&key, bytes, limit).map_err(|error| cache_error(&root(), error))
     }
 
     /// Returns where the copy with this `name` belongs.
-    pub(super) fn path_for(&self, name: &OsStr) -> PathBuf {
+    pub(super) fn prepare_path(&self, name: &OsStr) -> PathBuf {
         let path = self.folder.join(name);
         if path.is_symlink() {
             // A task has left it, and a fetch would follow it.
@@ -111,7 +111,7 @@ pub(super) fn root() -> PathBuf {
 }
 
 /// Creates this machine's folder.
-fn own_root() -> io::Result<(PathBuf, Option<Heartbeat>)> {
+fn prepare_machine_root() -> io::Result<(PathBuf, Option<Heartbeat>)> {
     let create = |folder: &Path| DirBuilder::new().recursive(true).mode(0o700).create(folder);
     let root = root();
     create(&root)?;
@@ -130,8 +130,8 @@ fn own_root() -> io::Result<(PathBuf, Option<Heartbeat>)> {
     Ok((own, Some(heartbeat)))
 }
 
-fn take_slot(key: &str, bytes: u64, limit: u64) -> io::Result<Option<CacheSlot>> {
-    let (root, heartbeat) = own_root()?;
+fn take_slot_evicting(key: &str, bytes: u64, limit: u64) -> io::Result<Option<CacheSlot>> {
+    let (root, heartbeat) = prepare_machine_root()?;
     let choosing = File::open(&root)?;
     choosing.lock()?;
 

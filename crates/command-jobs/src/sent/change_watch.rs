@@ -13,17 +13,17 @@ pub(crate) struct ChangeWatch {
     pub(crate) folder: PathBuf,
     /// It is that folder, or the one above it.
     root: PathBuf,
-    state: State,
+    state: TreeFingerprint,
     /// Without it, each look reads all entries.
     events: Option<FolderWatch>,
 }
 
 /// The number of entries, and the time and place of the last change.
-type State = (u64, ((i64, i64), PathBuf));
+type TreeFingerprint = (u64, ((i64, i64), PathBuf));
 
 impl ChangeWatch {
     pub(super) fn new(root: PathBuf, folder: PathBuf) -> Self {
-        Self { events: watch(&root), state: state(&root), root, folder }
+        Self { events: watch(&root), state: scan_tree(&root), root, folder }
     }
 
     /// Returns `true` at once if nothing has happened. Otherwise [`Self::last_change`] tells.
@@ -32,11 +32,11 @@ impl ChangeWatch {
     }
 
     pub(crate) fn last_change(&self) -> Option<PathBuf> {
-        Some(state(&self.root)).filter(|now| *now != self.state).map(|(_, (_, path))| path)
+        Some(scan_tree(&self.root)).filter(|now| *now != self.state).map(|(_, (_, path))| path)
     }
 }
 
-fn state(root: &Path) -> State {
+fn scan_tree(root: &Path) -> TreeFingerprint {
     let mut count = 0;
     let mut last = ((0, 0), root.to_owned());
     let _ = walk(root, |path, found| {

@@ -52,39 +52,39 @@ pub(super) struct LocalCopy {
 
 impl LocalCopy {
     /// Fails with [`ErrorKind::Unsupported`], because other machines may still run the job.
-    pub(super) async fn get(
+    pub(super) async fn fetch(
         (client, job): (&Client, &str),
         settings: &FileSettings,
         sent: &[Sent],
         on_wait: impl FnOnce(),
     ) -> Result<Self, Error> {
         let get = async {
-            let place = wait_for_place(settings, sent, on_wait).await?;
-            let get = |sent| get_one(client, &settings.address, job, sent, &place);
+            let place = wait_for_cache_slot(settings, sent, on_wait).await?;
+            let get = |sent| reuse_or_fetch_path(client, &settings.address, job, sent, &place);
             let (peers, paths) = try_join_all(sent.iter().map(get)).await?.into_iter().unzip();
             Self::seal(place, sent, paths, peers).await
         };
-        get.await.map_err(unsupported)
+        get.await.map_err(fetch_error)
     }
 
-    /// Like [`Self::get`], from the [`Senders`] at the other end of a stream. It serves nobody.
-    pub(crate) async fn get_over_stream(
+    /// Like [`Self::fetch`], from the [`Senders`] at the other end of a stream. It serves nobody.
+    pub(crate) async fn fetch_over_stream(
         receiver: &mut Receiver<impl AsyncRead + AsyncWrite + Unpin>,
         settings: &FileSettings,
         sent: &[Sent],
     ) -> Result<Self, Error> {
         let get = async {
-            let place = wait_for_place(settings, sent, || {}).await?;
+            let place = wait_for_cache_slot(settings, sent, || {}).await?;
             let mut paths = Vec::new();
             for sent in sent {
                 let name = local_name(sent)?;
-                let path = place.path_for(name);
+                let path = place.prepare_path(name);
                 receiver.fetch(&sent.digest, path.clone(), place.similar_copies(name)).await?;
                 paths.push(path);
             }
             Self::seal(place, sent, paths, Vec::new()).await
         };
-        get.await.map_err(unsupported)
+        get.await.map_err(fetch_error)
     }
 
     /// Goes on serving, but lets other jobs take the room if they need it.
@@ -111,7 +111,7 @@ impl LocalCopy {
     }
 }
 
-async fn wait_for_place(
+async fn wait_for_cache_slot(
     settings: &FileSettings,
     sent: &[Sent],
     on_wait: impl FnOnce(),
@@ -134,20 +134,20 @@ fn local_name(sent: &Sent) -> Result<&OsStr, Error> {
         .ok_or_else(|| Error::new(ErrorKind::Input, format!("{path:?} is no name for a copy")))
 }
 
-fn unsupported(error: Error) -> Error {
+fn fetch_error(error: Error) -> Error {
     let hint = error.next_step().map(|hint| format!("; {hint}")).unwrap_or_default();
-    let message = format!("cannot get its files: {}{hint}", with_cause(&error));
+    let message = format!("cannot get its files: {}{hint}", message_with_cause(&error));
     Error::new(ErrorKind::Unsupported, message)
 }
 
-pub(crate) fn with_cause(error: &Error) -> String {
+pub(crate) fn message_with_cause(error: &Error) -> String {
     let causes = std::iter::successors(error.source(), |&cause| cause.source());
     let cause = causes.last().map(|cause| format!(": {cause}")).unwrap_or_default();
     format!("{}{cause}", error.message())
 }
 
 /// Returns the peer that serves the copy, and its path.
-async fn get_one(
+async fn reuse_or_fetch_path(
     client: &Client,
     address: &Address,
     job: &str,
@@ -155,7 +155,7 @@ async fn get_one(
     place: &CacheSlot,
 ) -> Result<(Peer, PathBuf), Error> {
     let local_name = local_name(sent)?;
-    let path = place.path_for(local_name);
+    let path = place.prepare_path(local_name);
     if path.exists() {
         // As a source, a kept copy needs no other peer.
         let serve =

@@ -15,8 +15,9 @@ use super::words::variable_name;
 use super::{Syntax, has_space, with_holes};
 
 /// Programs whose arguments are often patterns or code of their own.
-const INTERPRETERS: &str = "awk gawk mawk sed perl jq yq grep egrep fgrep zgrep rg find tr expr \
-                            rename sqlite3 unzip xmllint";
+const PROGRAMS_THAT_TAKE_CODE: &str = "\
+    awk gawk mawk sed perl jq yq grep egrep fgrep zgrep rg find tr expr rename sqlite3 unzip \
+    xmllint";
 
 /// Programs that would take an operator of the shell, and the words after it, for names of files.
 const PROGRAMS_THAT_TAKE_FILES: &str = "\
@@ -67,7 +68,7 @@ pub fn find_doubt(
                 is_command(next.split(|byte| *byte == b' ').next().unwrap_or_default())
             }),
             _ if is_code_of_a_shell => false,
-            _ if is_escaped(before, word) || reads_exported_variable(word) => true,
+            _ if has_shell_escape(before, word) || reads_exported_variable(word) => true,
             _ => {
                 starts_as_code(word)
                     || !is_parsed_by_program(before, word) && has_code(before, word)
@@ -75,7 +76,8 @@ pub fn find_doubt(
         }
     });
 
-    let is_loose = |at: &usize| !usages[*at].is_code() && is_loose(&words[..*at], words[*at]);
+    let is_loose =
+        |at: &usize| !usages[*at].is_code() && is_changed_by_shell(&words[..*at], words[*at]);
     code.map(Doubt::Code).or_else(|| (1..words.len()).find(is_loose).map(Doubt::Loose))
 }
 
@@ -93,9 +95,10 @@ pub fn to_script(command: &[Vec<u8>], syntax: &Syntax) -> Vec<u8> {
 }
 
 /// Returns whether GNU parallel's shell would split, drop or change a word that is not code.
-fn is_loose(before: &[&[u8]], word: &[u8]) -> bool {
-    let takes_text =
-        |earlier: &&[u8]| is_among(program_name(earlier), INTERPRETERS) || *earlier == b"printf";
+fn is_changed_by_shell(before: &[&[u8]], word: &[u8]) -> bool {
+    let takes_text = |earlier: &&[u8]| {
+        is_among(program_name(earlier), PROGRAMS_THAT_TAKE_CODE) || *earlier == b"printf"
+    };
     let is_text = before.iter().any(takes_text) || is_among(before[before.len() - 1], "-c -e");
 
     let start = word.split(|byte| *byte == PLACEHOLDER).next().unwrap_or_default();
@@ -123,7 +126,7 @@ fn starts_as_code(word: &[u8]) -> bool {
 }
 
 /// Finds the backslashes that protect something from GNU parallel's shell.
-fn is_escaped(before: &[&[u8]], word: &[u8]) -> bool {
+fn has_shell_escape(before: &[&[u8]], word: &[u8]) -> bool {
     let is_file_pattern =
         before.last().is_some_and(|option| is_among(option, FILE_PATTERN_OPTIONS));
     let escaped: &[u8] = if is_file_pattern { b"\\ *?" } else { b"\\ " };
@@ -141,7 +144,8 @@ fn reads_exported_variable(word: &[u8]) -> bool {
 
 /// Returns whether the program reads the word with rules of its own.
 fn is_parsed_by_program(before: &[&[u8]], word: &[u8]) -> bool {
-    let is_interpreted = before.iter().any(|earlier| is_among(program_name(earlier), INTERPRETERS));
+    let is_interpreted =
+        before.iter().any(|earlier| is_among(program_name(earlier), PROGRAMS_THAT_TAKE_CODE));
     let is_path = word.starts_with(b"~/") || starts_with_variable(word) || is_glob_of_input(word);
     let has_space = has_space(word);
     is_interpreted && (has_space || !is_path) || has_space && is_value_of_option(before)

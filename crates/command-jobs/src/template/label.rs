@@ -30,7 +30,7 @@ impl Label {
     }
 
     /// Returns whether it has `{%}`, which only the host of a task knows.
-    pub(crate) fn has_slot(&self) -> bool {
+    pub(crate) fn uses_slot_number(&self) -> bool {
         self.0.iter().any(|piece| matches!(piece, Piece::Slot))
     }
 

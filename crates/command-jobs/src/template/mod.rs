@@ -22,7 +22,7 @@ use std::os::unix::ffi::OsStringExt as _;
 pub use self::ambiguity::{Doubt, find_doubt, to_script};
 pub use self::label::Label;
 use self::piece::{Column, Piece, parse_word};
-use self::place::{Accepts, PLACEHOLDER, Quoting, Refusal, Role};
+use self::place::{AllowedValues, PLACEHOLDER, Quoting, Refusal, Role};
 use self::script_word::ScriptWord;
 use self::shells::WordUsage;
 pub use self::syntax::{Strings, Syntax};
@@ -128,7 +128,9 @@ impl Template {
                     Word::Script(ScriptWord::new(pieces, &texts[..=shell], splits_columns))
                 }
                 // `nice sh -c {}` has a script, and `grep sh -c {}` has none.
-                Some(_) => Word::Ordinary(pieces, WordUsage { accepts: Accepts::Plain, ..usage }),
+                Some(_) => {
+                    Word::Ordinary(pieces, WordUsage { accepts: AllowedValues::Plain, ..usage })
+                }
                 None => Word::Ordinary(pieces, usage),
             }
         };

@@ -73,13 +73,13 @@ impl Piece {
             }
             Self::Input(Column::OfInput(column), part) => {
                 vec![
-                    nth(row.iter(), *column)
+                    nth_signed(row.iter(), *column)
                         .map(|value| part.extract_from(value))
                         .unwrap_or_default(),
                 ]
             }
             Self::Input(Column::OfBatch(column), part) => {
-                nth(values.batch.iter().flatten(), *column)
+                nth_signed(values.batch.iter().flatten(), *column)
                     .map(|value| part.extract_from(value))
                     .into_iter()
                     .collect()
@@ -89,7 +89,7 @@ impl Piece {
     }
 
     /// Parses the start of `text`. Also returns the length of the replacement string.
-    fn parse_start(text: &[u8], syntax: &Syntax) -> Option<(Self, usize)> {
+    fn parse_prefix(text: &[u8], syntax: &Syntax) -> Option<(Self, usize)> {
         let replace = syntax.replace.as_deref().unwrap_or("{}");
         if text.starts_with(replace.as_bytes()) {
             return Some((Self::INPUT, replace.len()));
@@ -165,7 +165,7 @@ fn refusal_of_braces(inside: &str, syntax: &Syntax) -> Option<Invalid> {
     })
 }
 
-fn nth<T>(mut items: impl DoubleEndedIterator<Item = T>, number: i32) -> Option<T> {
+fn nth_signed<T>(mut items: impl DoubleEndedIterator<Item = T>, number: i32) -> Option<T> {
     let index = number.unsigned_abs() as usize - 1;
     if number > 0 { items.nth(index) } else { items.nth_back(index) }
 }
@@ -274,7 +274,7 @@ pub(super) fn parse_word(word: &[u8], syntax: &Syntax) -> Vec<Piece> {
             && !syntax.names.iter().any(|name| after.starts_with(name.as_bytes()));
         let is_text = *first == b'{' && (is_variable || is_format);
 
-        match Piece::parse_start(rest, syntax).filter(|_| !is_text) {
+        match Piece::parse_prefix(rest, syntax).filter(|_| !is_text) {
             Some((piece, length)) => {
                 pieces.extend((!text.is_empty()).then(|| Piece::Text(std::mem::take(&mut text))));
                 pieces.push(piece);

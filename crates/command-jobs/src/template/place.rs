@@ -13,7 +13,7 @@ pub(super) const PLACEHOLDER: u8 = 0;
 #[derive(Clone, Debug)]
 pub(super) struct InsertionPoint {
     pub(super) quoting: Quoting,
-    pub(super) accepts: Accepts,
+    pub(super) accepts: AllowedValues,
     /// `None` until the command around the place has been read.
     pub(super) role: Option<Role>,
 }
@@ -43,7 +43,7 @@ pub(super) enum Role {
 
 /// The values that are safe at a place. A later variant accepts fewer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Accepts {
+pub(super) enum AllowedValues {
     Anything,
     /// A shell may parse the value, so it must have no character that means something to a shell.
     Plain,
@@ -89,7 +89,7 @@ impl Quoting {
             value.iter().flat_map(escape).collect()
         };
         match self {
-            Self::None if has_only(value, b"-_.+/") => value.to_vec(),
+            Self::None if is_alphanumeric_or(value, b"-_.+/") => value.to_vec(),
             Self::None => [b"'", &Self::Single.quote_literal(value)[..], b"'"].concat(),
             Self::Single => {
                 value.split(|byte| *byte == b'\'').collect::<Vec<_>>().join(&br#"'"'"'"#[..])
@@ -102,19 +102,23 @@ impl Quoting {
 
 /// Quotes a part of a command only if a shell would change it.
 pub(super) fn quote_text(text: &[u8]) -> Vec<u8> {
-    if has_only(text, b"-_.+/=:,%@^") { text.to_vec() } else { Quoting::None.quote_literal(text) }
+    if is_alphanumeric_or(text, b"-_.+/=:,%@^") {
+        text.to_vec()
+    } else {
+        Quoting::None.quote_literal(text)
+    }
 }
 
-fn has_only(text: &[u8], others: &[u8]) -> bool {
+fn is_alphanumeric_or(text: &[u8], others: &[u8]) -> bool {
     !text.is_empty()
         && text.iter().all(|byte| byte.is_ascii_alphanumeric() || others.contains(byte))
 }
 
-impl Accepts {
+impl AllowedValues {
     pub(super) fn check(self, value: &[u8]) -> Result<(), Invalid> {
         let input = || printable(value).chars().take(200).collect::<String>();
         match self {
-            Self::Plain if !is_plain(value) => {
+            Self::Plain if !is_shell_safe(value) => {
                 let message = format!("the input `{}` could be parsed as code there", input());
                 Err(Invalid::new(message).hint(
                     "pass it as an argument: `sh -c 'tool \"$1\"' sh {}`; in a variable: `f={}; \
@@ -122,7 +126,7 @@ impl Accepts {
                      `ssh HOST tool \"$(printf %q {})\"`",
                 ))
             }
-            Self::Number if !is_number(value) => {
+            Self::Number if !is_numeric_expression(value) => {
                 let message = format!("the script computes with `{}`, which is no number", input());
                 Err(Invalid::new(message).hint("remove that input, or select a column: {2}"))
             }
@@ -132,14 +136,14 @@ impl Accepts {
     }
 }
 
-fn is_plain(value: &[u8]) -> bool {
+fn is_shell_safe(value: &[u8]) -> bool {
     let is_plain =
         |character: char| character.is_alphanumeric() || "_-./,:@%+=".contains(character);
     std::str::from_utf8(value).is_ok_and(|text| !text.is_empty() && text.chars().all(is_plain))
 }
 
 /// Accepts numbers and operators. A shell takes what starts with a digit for a number, or fails.
-fn is_number(value: &[u8]) -> bool {
+fn is_numeric_expression(value: &[u8]) -> bool {
     let is_literal = |text: &[u8]| {
         text.first().is_none_or(u8::is_ascii_digit)
             && text.iter().all(|byte| byte.is_ascii_alphanumeric() || b".#".contains(byte))

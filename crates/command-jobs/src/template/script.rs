@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::place::{Accepts, InsertionPoint, PLACEHOLDER, Refusal, Role};
+use super::place::{AllowedValues, InsertionPoint, PLACEHOLDER, Refusal, Role};
 use super::shells::{self, is_among};
 use super::words::{Reader, Word, variable_name};
 
@@ -36,7 +36,7 @@ impl Script {
         let mut reader = Reader::new(&text, is_minimal);
         reader.read_commands(ListEnd::Text);
         if reader.is_unclear {
-            reader.restrict_values(0..text.len(), Accepts::Nothing(Refusal::Unclear));
+            reader.restrict_values(0..text.len(), AllowedValues::Nothing(Refusal::Unclear));
         }
         let Reader { places, reads_arguments, .. } = reader;
         Self { text, places, reads_arguments }
@@ -157,12 +157,12 @@ impl Reader<'_> {
         } else if !command.words.is_empty() {
             command.words.push(word);
         } else if source == b"[[" {
-            self.read_condition();
+            self.read_double_brackets();
         } else if is_assignment(source) {
             self.restrict_subscript(&word);
             self.assign_role(&word.range, &Role::Single);
-        } else if is_assignment(&as_letters(source)) {
-            self.restrict_values(word.range.clone(), Accepts::Nothing(Refusal::InName));
+        } else if is_assignment(&placeholders_as_letters(source)) {
+            self.restrict_values(word.range.clone(), AllowedValues::Nothing(Refusal::InName));
             self.assign_role(&word.range, &Role::Single);
         } else if !is_among(source, KEYWORDS) {
             command.words.push(word);
@@ -170,7 +170,7 @@ impl Reader<'_> {
     }
 
     /// Reads up to `]]`. Operators do not end a command there.
-    fn read_condition(&mut self) {
+    fn read_double_brackets(&mut self) {
         let start = self.at;
         let mut words = Vec::new();
         let mut first_operator = None;
@@ -191,16 +191,16 @@ impl Reader<'_> {
         for pair in words.windows(2) {
             for (operator, operand) in [(&pair[0], &pair[1]), (&pair[1], &pair[0])] {
                 if is_among(&operator.text, "-eq -ne -lt -le -gt -ge") {
-                    self.restrict_unclaimed(operand.range.clone(), Accepts::Number);
+                    self.restrict_unclaimed(operand.range.clone(), AllowedValues::Number);
                 }
             }
             if pair[0].text == b"-v" {
-                self.restrict_unclaimed(pair[1].range.clone(), Accepts::Plain);
+                self.restrict_unclaimed(pair[1].range.clone(), AllowedValues::Plain);
             }
         }
 
         if let Some(operator) = first_operator.filter(|_| self.is_minimal) {
-            self.restrict_unclaimed(operator..self.at, Accepts::Nothing(Refusal::BashSyntax));
+            self.restrict_unclaimed(operator..self.at, AllowedValues::Nothing(Refusal::BashSyntax));
         }
         self.assign_role(&(start..self.at), &Role::Single);
     }
@@ -213,7 +213,10 @@ impl Reader<'_> {
 
         match operator.unwrap_or_default() {
             operator @ ("<<" | "<<-") => {
-                self.restrict_values(range.clone(), Accepts::Nothing(Refusal::LiteralDocument));
+                self.restrict_values(
+                    range.clone(),
+                    AllowedValues::Nothing(Refusal::LiteralDocument),
+                );
                 let strips_tabs = operator == "<<-";
                 let expands = self.text[range.clone()] == text;
                 let document = HereDocument { delimiter: text, strips_tabs, expands };
@@ -221,7 +224,7 @@ impl Reader<'_> {
             }
             "<<<" => command.here_strings.push(range.clone()),
             // Bash expands this word twice.
-            ">&" => self.restrict_values(range.clone(), Accepts::Plain),
+            ">&" => self.restrict_values(range.clone(), AllowedValues::Plain),
             "&>" | "&>>" => drop(command.split_at.get_or_insert(start)),
             _ => {}
         }
@@ -254,11 +257,14 @@ impl Reader<'_> {
             if word.text.ends_with(b"=()") {
                 self.restrict_unclaimed(word.range.clone(), usage.accepts);
             } else {
-                self.restrict_parsed(word.range.clone(), usage.accepts);
+                self.restrict_unescaped(word.range.clone(), usage.accepts);
             }
 
             if self.is_minimal && split_at.is_some_and(|split| split < word.range.start) {
-                self.restrict_values(word.range.clone(), Accepts::Nothing(Refusal::BashSyntax));
+                self.restrict_values(
+                    word.range.clone(),
+                    AllowedValues::Nothing(Refusal::BashSyntax),
+                );
             }
 
             let role = match index {
@@ -271,9 +277,9 @@ impl Reader<'_> {
             self.assign_role(&word.range, &role);
         }
 
-        let is_code = shells::runs_its_input(&texts);
+        let is_code = shells::runs_stdin_as_script(&texts);
         for range in here_strings.into_iter().filter(|_| is_code) {
-            self.restrict_parsed(range, Accepts::Plain);
+            self.restrict_unescaped(range, AllowedValues::Plain);
         }
         list.documents.extend(documents);
     }
@@ -306,13 +312,13 @@ impl Reader<'_> {
             }
         });
         // Its reader is often a shell or an interpreter, at once or through a pipe or a file.
-        self.restrict_unclaimed(start..end, Accepts::Plain);
+        self.restrict_unclaimed(start..end, AllowedValues::Plain);
         self.assign_role(&(start..end), &Role::Single);
     }
 }
 
 /// Replaces each [`PLACEHOLDER`] with a letter, to see what the word could become.
-fn as_letters(word: &[u8]) -> Vec<u8> {
+fn placeholders_as_letters(word: &[u8]) -> Vec<u8> {
     word.iter().map(|byte| if *byte == PLACEHOLDER { b'a' } else { *byte }).collect()
 }
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStringExt as _;
 
 use super::piece::Piece;
-use super::place::{Accepts, PLACEHOLDER, Quoting, Refusal, Role};
+use super::place::{AllowedValues, PLACEHOLDER, Quoting, Refusal, Role};
 use super::script::Script;
 use super::{Values, has_space, shells, with_holes};
 use crate::Invalid;
@@ -26,7 +26,7 @@ impl ScriptWord {
     /// `start` is the command up to and with the shell.
     pub(super) fn new(pieces: Vec<Piece>, start: &[&[u8]], splits_columns: bool) -> Self {
         let (shell, wrappers) = start.split_last().expect("there is a shell");
-        let script = Script::read(with_holes(&pieces), shells::is_minimal(shell));
+        let script = Script::read(with_holes(&pieces), shells::may_lack_bash_syntax(shell));
 
         let mut at = 0;
         let mut holes = BTreeMap::new();
@@ -81,14 +81,14 @@ impl ScriptWord {
         !self.script.text.starts_with(b"eval ")
             && self.pieces.iter().any(|(at, piece)| {
                 let place = &self.script.places[at];
-                let joins = |role: &Role| *role != Role::Comment && !self.splits(role);
+                let joins = |role: &Role| *role != Role::Comment && !self.splits_into_words(role);
                 piece.is_all_columns()
                     && place.quoting == Quoting::None
                     && place.role.as_ref().is_some_and(joins)
             })
     }
 
-    fn splits(&self, role: &Role) -> bool {
+    fn splits_into_words(&self, role: &Role) -> bool {
         match role {
             Role::Argument(word) => word.len() == 1 || self.splits_columns,
             _ => *role == Role::Program,
@@ -97,9 +97,10 @@ impl ScriptWord {
 
     /// Returns the script with the values in it, quoted.
     pub(super) fn display_with_values(&self, values: Values<'_>) -> Result<Vec<u8>, Invalid> {
-        if self.has_other_quoting() {
+        if self.has_backticks_or_expansion() {
             let writer = self.write(values, Some(0))?;
-            if writer.variables.iter().any(|(_, value)| Accepts::Plain.check(value).is_err()) {
+            if writer.variables.iter().any(|(_, value)| AllowedValues::Plain.check(value).is_err())
+            {
                 return Ok(writer.with_assignments());
             }
         }
@@ -107,7 +108,7 @@ impl ScriptWord {
     }
 
     /// Returns whether a value may be in backticks or `${ }`, where quotes follow other rules.
-    fn has_other_quoting(&self) -> bool {
+    fn has_backticks_or_expansion(&self) -> bool {
         let text = &self.script.text;
         let mut depth = 0_usize;
         let is_in_braces = |pair: &[u8]| {
@@ -166,7 +167,7 @@ impl Writer<'_> {
                 continue;
             }
             match pieces.get(&at) {
-                Some(piece) => self.write_place(piece, at, values)?,
+                Some(piece) => self.write_placeholder(piece, at, values)?,
                 None => self.text.push(script.text[at]),
             }
             at += 1;
@@ -174,7 +175,12 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn write_place(&mut self, piece: &Piece, at: usize, values: Values<'_>) -> Result<(), Invalid> {
+    fn write_placeholder(
+        &mut self,
+        piece: &Piece,
+        at: usize,
+        values: Values<'_>,
+    ) -> Result<(), Invalid> {
         let script = &self.word.script;
         let is_before_redirection = matches!(script.text.get(at + 1), Some(b'<' | b'>'));
         let place = &script.places[&at];
@@ -191,7 +197,7 @@ impl Writer<'_> {
             return Err(Refusal::NotRepeatable.into());
         }
 
-        if !self.word.splits(role) || place.quoting != Quoting::None {
+        if !self.word.splits_into_words(role) || place.quoting != Quoting::None {
             columns = vec![columns.join(&b' ')];
         }
 
@@ -199,7 +205,7 @@ impl Writer<'_> {
             self.text.extend((index > 0).then_some(b' '));
             let is_syntax = place.quoting == Quoting::None
                 && Quoting::None.quote_literal(&value) == value
-                && reads_only_text(&script.text[..at], &script.text[at + 1..]);
+                && needs_literal_value(&script.text[..at], &script.text[at + 1..]);
             let Some(earlier) = self.earlier.filter(|_| !is_syntax) else {
                 self.write_literal(&value, place.quoting, is_before_redirection);
                 continue;
@@ -228,7 +234,7 @@ impl Writer<'_> {
 /// Returns whether a quoted variable between these texts means something else than its value: in
 /// `{1..3}`, in `~user`, and in the pattern after `=~`. A value without shell syntax goes there as
 /// text, as in GNU parallel.
-fn reads_only_text(before: &[u8], after: &[u8]) -> bool {
+fn needs_literal_value(before: &[u8], after: &[u8]) -> bool {
     let mut words = before.rsplit(u8::is_ascii_whitespace);
     let start = words.next().unwrap_or_default();
     let previous = words.find(|word| !word.is_empty());

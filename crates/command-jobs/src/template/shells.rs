@@ -1,6 +1,6 @@
 //! Finds the arguments of a command that a shell parses.
 
-use super::place::{Accepts, PLACEHOLDER};
+use super::place::{AllowedValues, PLACEHOLDER};
 
 /// The shells whose `-c` takes a POSIX script.
 const SHELLS: &str = "sh ash dash bash rbash ksh mksh oksh yash zsh";
@@ -20,7 +20,7 @@ const SSH_VALUE_OPTIONS: &[u8] = b"BbcDEeFIiJLlmOoPpQRSWw";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct WordUsage {
     /// The values that can be pasted into the word.
-    pub(super) accepts: Accepts,
+    pub(super) accepts: AllowedValues,
     /// Whether more words of this kind can follow it.
     pub(super) repeats: bool,
     /// The index of the POSIX shell whose script this word is.
@@ -35,7 +35,7 @@ impl WordUsage {
 }
 
 const USAGE_AS_DATA: WordUsage =
-    WordUsage { accepts: Accepts::Anything, repeats: true, script_of: None };
+    WordUsage { accepts: AllowedValues::Anything, repeats: true, script_of: None };
 
 /// Returns the usage of each word of a command. The words have [`PLACEHOLDER`]s and no quotes.
 pub(super) fn usages(words: &[&[u8]]) -> Vec<WordUsage> {
@@ -58,11 +58,11 @@ pub(super) fn usages(words: &[&[u8]]) -> Vec<WordUsage> {
         } else if let Some(index) = code_option_index(name, rest) {
             after[index] = usage_as_code(rest[index]);
         } else if let Some(start) = joined_code_index(name, rest) {
-            mark_joined(&rest[start..], &mut after[start..]);
+            mark_as_joined_code(&rest[start..], &mut after[start..]);
         } else if at == 0 && is_among(name, "eval alias trap") {
-            mark_joined(rest, after);
+            mark_as_joined_code(rest, after);
         } else if at == 0 {
-            mark_variables(name, rest, after);
+            restrict_variable_names(name, rest, after);
         }
     }
 
@@ -70,7 +70,7 @@ pub(super) fn usages(words: &[&[u8]]) -> Vec<WordUsage> {
 }
 
 /// Returns whether a command runs its standard input in a shell.
-pub(super) fn runs_its_input(words: &[&[u8]]) -> bool {
+pub(super) fn runs_stdin_as_script(words: &[&[u8]]) -> bool {
     let is_wrapped =
         words.first().is_some_and(|first| is_among(program_name(first), WRAPPER_PROGRAMS));
     let is_remote = words.first().is_some_and(|first| program_name(first) == b"ssh");
@@ -86,7 +86,7 @@ pub(super) fn runs_its_input(words: &[&[u8]]) -> bool {
 }
 
 /// Returns whether the shell that `word` names may lack `[[` and `&>`.
-pub(super) fn is_minimal(word: &[u8]) -> bool {
+pub(super) fn may_lack_bash_syntax(word: &[u8]) -> bool {
     is_among(program_name(word), "sh ash dash")
 }
 
@@ -197,23 +197,24 @@ fn ssh_command_index(arguments: &[&[u8]]) -> usize {
 
 /// An input that is all of the code is meant to run.
 fn usage_as_code(word: &[u8]) -> WordUsage {
-    let accepts = if word == [PLACEHOLDER] { Accepts::Anything } else { Accepts::Plain };
+    let accepts =
+        if word == [PLACEHOLDER] { AllowedValues::Anything } else { AllowedValues::Plain };
     WordUsage { accepts, repeats: false, script_of: None }
 }
 
 /// Marks words that a shell parses after they are joined with spaces.
-fn mark_joined(words: &[&[u8]], usages: &mut [WordUsage]) {
+fn mark_as_joined_code(words: &[&[u8]], usages: &mut [WordUsage]) {
     for (word, usage) in words.iter().zip(usages) {
         let repeats = !word.iter().any(u8::is_ascii_whitespace);
         *usage = match words {
             [only] => usage_as_code(only),
-            _ => WordUsage { accepts: Accepts::Plain, repeats, ..USAGE_AS_DATA },
+            _ => WordUsage { accepts: AllowedValues::Plain, repeats, ..USAGE_AS_DATA },
         };
     }
 }
 
 /// Marks the arguments of a builtin that names variables. Bash evaluates a subscript in a name.
-fn mark_variables(builtin: &[u8], words: &[&[u8]], usages: &mut [WordUsage]) {
+fn restrict_variable_names(builtin: &[u8], words: &[&[u8]], usages: &mut [WordUsage]) {
     let has_option = |letters: &[u8]| {
         words.iter().any(|word| {
             word.starts_with(b"-") && word.iter().any(|letter| letters.contains(letter))
@@ -235,9 +236,9 @@ fn mark_variables(builtin: &[u8], words: &[&[u8]], usages: &mut [WordUsage]) {
         let has_hole =
             word.iter().take_while(|byte| **byte != b'=').any(|byte| *byte == PLACEHOLDER);
         if builtin == b"let" || declares && has_option(b"i") {
-            usage.accepts = Accepts::Number;
+            usage.accepts = AllowedValues::Number;
         } else if is_name && has_hole || declares && has_option(b"aAn") {
-            usage.accepts = Accepts::Plain;
+            usage.accepts = AllowedValues::Plain;
         }
     }
 }

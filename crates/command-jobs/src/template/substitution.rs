@@ -16,7 +16,7 @@ pub(super) struct Substitution {
 impl Substitution {
     /// Parses substitutions that semicolons separate. Returns `None` for any other Perl.
     pub(super) fn parse_all(code: &[u8]) -> Option<Vec<Self>> {
-        let code = to_characters(code);
+        let code = decode_latin1(code);
         let mut all = Vec::new();
         let mut rest = code.trim_ascii();
         while !rest.is_empty() {
@@ -48,14 +48,14 @@ impl Substitution {
     }
 
     pub(super) fn apply(&self, input: &[u8]) -> Vec<u8> {
-        let input = to_characters(input);
+        let input = decode_latin1(input);
         let limit = usize::from(!self.is_global);
         let edited = self.pattern.replacen(&input, limit, self.replacement.as_str());
         edited.chars().map(|character| character as u8).collect()
     }
 }
 
-fn to_characters(bytes: &[u8]) -> String {
+fn decode_latin1(bytes: &[u8]) -> String {
     bytes.iter().copied().map(char::from).collect()
 }
 

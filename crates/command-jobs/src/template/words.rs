@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::place::{Accepts, InsertionPoint, PLACEHOLDER, Quoting, Refusal, Role};
+use super::place::{AllowedValues, InsertionPoint, PLACEHOLDER, Quoting, Refusal, Role};
 use super::script::ListEnd;
 
 /// Maximum depth of nested expansions. It bounds the stack, and the second tries at `((`.
@@ -36,7 +36,7 @@ pub(super) struct Word {
 
 impl<'a> Reader<'a> {
     pub(super) fn new(text: &'a [u8], is_minimal: bool) -> Self {
-        let accepts = Accepts::Nothing(Refusal::Unclear);
+        let accepts = AllowedValues::Nothing(Refusal::Unclear);
         let unread = InsertionPoint { quoting: Quoting::None, accepts, role: None };
         let holes = (0..text.len()).filter(|at| text[*at] == PLACEHOLDER);
         let places = holes.map(|at| (at, unread.clone())).collect();
@@ -107,7 +107,7 @@ impl<'a> Reader<'a> {
             self.places.range_mut(start..self.at).filter(|(_, place)| place.role.is_none());
         for (at, place) in unclaimed {
             let has_base = matches!(self.text[..*at], [.., b'#'] | [.., b'0', b'x']);
-            let accepts = if has_base { Accepts::Plain } else { Accepts::Number };
+            let accepts = if has_base { AllowedValues::Plain } else { AllowedValues::Number };
             place.accepts = place.accepts.max(accepts);
         }
     }
@@ -117,8 +117,8 @@ impl<'a> Reader<'a> {
         let source = &self.text[word.range.clone()];
         let first = source.iter().find(|byte| matches!(byte, b'[' | b'='));
         let end = source.windows(2).position(|pair| matches!(pair, b"]=" | b"]+"));
-        if let (Some(b'['), Some(end), false) = (first, end, self.is_map(source)) {
-            self.restrict_values(word.range.start..word.range.start + end, Accepts::Plain);
+        if let (Some(b'['), Some(end), false) = (first, end, self.is_associative_array(source)) {
+            self.restrict_values(word.range.start..word.range.start + end, AllowedValues::Plain);
         }
     }
 
@@ -131,14 +131,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Restricts the places in `range` to the values that `accepts` allows.
-    pub(super) fn restrict_values(&mut self, range: Range<usize>, accepts: Accepts) {
+    pub(super) fn restrict_values(&mut self, range: Range<usize>, accepts: AllowedValues) {
         self.places
             .range_mut(range)
             .for_each(|(_, place)| place.accepts = place.accepts.max(accepts));
     }
 
     /// Like [`Self::restrict_values`], but not for the places that a command in `range` quotes.
-    pub(super) fn restrict_parsed(&mut self, range: Range<usize>, accepts: Accepts) {
+    pub(super) fn restrict_unescaped(&mut self, range: Range<usize>, accepts: AllowedValues) {
         let is_escaped = |at| {
             self.escaped.iter().any(|quoted| quoted.start > range.start && quoted.contains(at))
         };
@@ -147,7 +147,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Like [`Self::restrict_values`], but not for the places of nested commands.
-    pub(super) fn restrict_unclaimed(&mut self, range: Range<usize>, accepts: Accepts) {
+    pub(super) fn restrict_unclaimed(&mut self, range: Range<usize>, accepts: AllowedValues) {
         let unclaimed = self.places.range_mut(range).filter(|(_, place)| place.role.is_none());
         unclaimed.for_each(|(_, place)| place.accepts = place.accepts.max(accepts));
     }
@@ -155,7 +155,7 @@ impl<'a> Reader<'a> {
     pub(super) fn refuse(&mut self, range: Range<usize>, refusal: Refusal) {
         self.places
             .range_mut(range)
-            .for_each(|(_, place)| place.accepts = Accepts::Nothing(refusal));
+            .for_each(|(_, place)| place.accepts = AllowedValues::Nothing(refusal));
     }
 
     /// Gives a role to the places in `range` that no nested command has claimed.
@@ -250,7 +250,7 @@ impl<'a> Reader<'a> {
 
     fn read_literal(&mut self, quoting: Quoting, text: &mut Vec<u8>) {
         if let Some(place) = self.places.get_mut(&self.at) {
-            *place = InsertionPoint { quoting, accepts: Accepts::Anything, role: None };
+            *place = InsertionPoint { quoting, accepts: AllowedValues::Anything, role: None };
         }
         text.extend(self.rest().first());
         self.skip(1);
@@ -274,7 +274,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn is_map(&self, start: &[u8]) -> bool {
+    fn is_associative_array(&self, start: &[u8]) -> bool {
         self.maps.iter().any(|name| name == variable_name(start))
     }
 
@@ -303,7 +303,11 @@ impl<'a> Reader<'a> {
     /// Reads the inside of `${ }`, around which `outer` is open.
     fn read_parameter(&mut self, outer: Quoting) {
         self.reads_arguments |= matches!(self.rest(), [b'1' | b'@' | b'*', ..]);
-        let subscript = if self.is_map(self.rest()) { Accepts::Anything } else { Accepts::Plain };
+        let subscript = if self.is_associative_array(self.rest()) {
+            AllowedValues::Anything
+        } else {
+            AllowedValues::Plain
+        };
         let is_name = |byte: &&u8| byte.is_ascii_alphanumeric() || b"_#!@*".contains(byte);
         self.skip(self.rest().iter().take_while(is_name).count());
 

@@ -63,7 +63,7 @@ impl OtherMachines {
         }
     }
 
-    pub(super) async fn read(&self) -> Snapshot {
+    pub(super) async fn cached_snapshot(&self) -> Snapshot {
         let mut cached = self.snapshot.lock().await;
         match &*cached {
             Some((time, snapshot)) if time.elapsed() < SNAPSHOT_AGE_MAX => snapshot.clone(),

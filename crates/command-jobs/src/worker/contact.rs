@@ -54,7 +54,7 @@ impl HostContact {
     }
 
     /// Gives up the link, on which a stream has broken.
-    pub(crate) async fn has_crashed(&self) -> bool {
+    pub(crate) async fn close_and_check_crashed(&self) -> bool {
         self.link.close();
         self.has_crashed.clone().await
     }

@@ -16,8 +16,8 @@ use super::health::MachineHealth;
 use super::remote_runs::RemoteRun;
 use super::retries::{Retries, RetryLocation};
 use super::{Assignment, MachineWorker, RemoteHost, Submitter};
-use crate::history::stamp_of;
-use crate::host::{Executor, Placement};
+use crate::history::input_files_stamp;
+use crate::host::{CommandContext, Executor};
 use crate::link::Link;
 use crate::origin::StreamId;
 use crate::protocol::{AttemptError, AttemptResult, Completion, HostCapacity, JobPlan, RunOrder};
@@ -111,13 +111,13 @@ impl Dispatcher {
         })
     }
 
-    pub(super) async fn run(self: Arc<Self>, task: Task<Input>) -> TaskResult {
+    pub(super) async fn handle_task(self: Arc<Self>, task: Task<Input>) -> TaskResult {
         if task.index < self.site.plan().parameters.printed_tasks() {
             return Ok(Output::skipped());
         }
 
         let health = &self.gate.health;
-        let mut history = self.retries.read(task.index).await;
+        let mut history = self.retries.read_history(task.index).await;
         if self.find_remote_run(&task).is_none()
             && let Some(decline) =
                 self.retries.leave_to_other_machine(&history, health.is_failing()).await
@@ -134,8 +134,9 @@ impl Dispatcher {
             }
 
             let began = Instant::now();
-            let ended =
-                health.observe_task(Box::pin(self.attempt(&task, history.lacked_room))).await?;
+            let ended = health
+                .observe_task(Box::pin(self.run_or_rejoin(&task, history.lacked_room)))
+                .await?;
             let EndedRun { verdict, recording, task: started, dispatcher } = ended;
 
             let is_final = matches!(verdict, Err(AttemptError::OfTask(_)));
@@ -143,7 +144,7 @@ impl Dispatcher {
             let ran = match verdict {
                 Ok(ran) => ran,
                 Err(setback) => Completion {
-                    failure: Some(dispatcher.failure_for(setback).await?),
+                    failure: Some(dispatcher.handle_attempt_error(setback).await?),
                     ..Completion::default()
                 },
             };
@@ -152,7 +153,10 @@ impl Dispatcher {
                 None => health.note_success().await,
                 Some(_) if is_final => {}
                 Some(reason) => {
-                    let next = self.retries.after_failure(&mut history, health.is_failing()).await;
+                    let next = self
+                        .retries
+                        .record_failure_and_route(&mut history, health.is_failing())
+                        .await;
                     if next == RetryLocation::Here {
                         continue;
                     }
@@ -163,42 +167,51 @@ impl Dispatcher {
                 }
             }
 
-            self.retries.forget(&history).await;
+            self.retries.delete_history(&history).await;
             return dispatcher.store_result(&started, ran, recording).await;
         }
     }
 
     /// Runs the command, unless it still runs from an earlier claim of this process.
-    async fn attempt(
+    async fn run_or_rejoin(
         self: &Arc<Self>,
         task: &Task<Input>,
         runs_alone: bool,
     ) -> TaskResult<EndedRun> {
         let Some(submitter) = &self.submitter else {
-            return Ok(self.clone().execute(task.clone(), runs_alone, task.stopping()).await);
+            return Ok(self
+                .clone()
+                .run_and_record(task.clone(), runs_alone, task.stopping())
+                .await);
         };
 
         let remote_run = match (self.find_remote_run(task), self.site.link()) {
             (Some(remote_run), _) => remote_run,
             (None, Some(link)) if link.is_resumable() => {
                 let stop = CancellationToken::new();
-                let run =
-                    self.clone().execute(task.clone(), runs_alone, stop.clone().cancelled_owned());
+                let run = self.clone().run_and_record(
+                    task.clone(),
+                    runs_alone,
+                    stop.clone().cancelled_owned(),
+                );
                 submitter.remote_runs.add(task.index, Box::pin(run), stop)
             }
             (None, _) => {
-                return Ok(self.clone().execute(task.clone(), runs_alone, task.stopping()).await);
+                return Ok(self
+                    .clone()
+                    .run_and_record(task.clone(), runs_alone, task.stopping())
+                    .await);
             }
         };
         let grace = submitter.lease.saturating_mul(GRACE_LEASES);
-        remote_run.follow(task, grace).await.ok_or_else(Failed::release)
+        remote_run.wait_for_result(task, grace).await.ok_or_else(Failed::release)
     }
 
     fn find_remote_run(&self, task: &Task<Input>) -> Option<Arc<RemoteRun>> {
         self.submitter.as_ref()?.remote_runs.find(task.index)
     }
 
-    async fn execute(
+    async fn run_and_record(
         self: Arc<Self>,
         task: Task<Input>,
         runs_alone: bool,
@@ -228,18 +241,21 @@ impl Dispatcher {
         };
 
         let submitter = self.submitter.as_ref();
-        let feed =
-            submitter.map_or(Ok(None), |submitter| submitter.origin.complete_order(&mut order))?;
+        let feed = submitter
+            .map_or(Ok(None), |submitter| submitter.origin.add_paths_and_block(&mut order))?;
         let live = submitter.and_then(|submitter| submitter.live.as_ref());
         let _shown = live.map(|live| live.show(task, recording.spools()));
 
         match &self.site {
             CommandSite::Here(executor) => {
                 let admitted = executor.admission.admit(&order, None, task.stopping()).await?;
-                let placement = Placement { admitted: &admitted, folder: None, feed, recording };
+                let placement =
+                    CommandContext { admitted: &admitted, folder: None, feed, recording };
                 executor.run(&order, placement, stop).await
             }
-            CommandSite::Linked(remote) if remote.contact.link.is_cut() => Err(AttemptError::Busy),
+            CommandSite::Linked(remote) if remote.contact.link.is_disconnected() => {
+                Err(AttemptError::Busy)
+            }
             CommandSite::Linked(remote) => {
                 let mut stop = pin!(stop);
                 let _slot = tokio::select! {
@@ -252,7 +268,7 @@ impl Dispatcher {
     }
 
     /// Returns why the task has failed, or gives it back if it is not to blame.
-    async fn failure_for(&self, setback: AttemptError) -> TaskResult<String> {
+    async fn handle_attempt_error(&self, setback: AttemptError) -> TaskResult<String> {
         match setback {
             AttemptError::OfTask(reason) | AttemptError::NoRoom(reason) => return Ok(reason),
             AttemptError::OfMachine(reason) => return Err(Failed::hand_back(reason)),
@@ -262,7 +278,7 @@ impl Dispatcher {
             AttemptError::Busy | AttemptError::Stopped => {}
             AttemptError::Lost => {
                 if let CommandSite::Linked(remote) = &self.site
-                    && remote.contact.has_crashed().await
+                    && remote.contact.close_and_check_crashed().await
                 {
                     self.gate.close_for(PAUSE_AFTER_HAND_BACK);
                     return Err(Failed::crash(format!("its worker on {} has died", self.machine)));
@@ -289,7 +305,7 @@ impl Dispatcher {
         if failure.is_none() && description.runs_in_place() {
             // It blocks no more than the start of a command in that folder, and a thread costs a
             // short task a tenth of its time.
-            output.inputs_stamp = stamp_of(&task.input, description.folder.as_path());
+            output.inputs_stamp = input_files_stamp(&task.input, description.folder.as_path());
         }
 
         let name_bytes = output.matches.iter().map(Text::stored_size).sum();
@@ -313,7 +329,7 @@ impl Dispatcher {
 
     async fn wait_for_turn(&self, task: &Task<Input>) -> TaskResult<()> {
         let transit = self.submitter.as_ref().map(|submitter| &submitter.origin.transit);
-        if let Some(transit) = transit.filter(|transit| transit.is_used()) {
+        if let Some(transit) = transit.filter(|transit| transit.is_bypassing()) {
             // The printer can wait for a task that has gone back, and that needs this slot.
             let room = timeout(PAUSE_AFTER_HAND_BACK, transit.wait_for_room(task.index));
             room.await.map_err(|_| Failed::release())?;

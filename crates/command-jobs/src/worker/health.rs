@@ -29,11 +29,11 @@ pub(super) struct MachineHealth {
     colleagues: Arc<OtherMachines>,
     job: CommandJob,
     name: String,
-    record: Mutex<Record>,
+    record: Mutex<FailureStats>,
 }
 
 #[derive(Default)]
-struct Record {
+struct FailureStats {
     failures: u32,
     failures_max: u32,
     last_reason: String,
@@ -45,8 +45,10 @@ struct Record {
 
 impl MachineHealth {
     pub(super) fn new(colleagues: Arc<OtherMachines>, assignment: &Assignment) -> Self {
-        let record =
-            Mutex::new(Record { failures_max: FAILURES_BEFORE_PAUSE.0, ..Record::default() });
+        let record = Mutex::new(FailureStats {
+            failures_max: FAILURES_BEFORE_PAUSE.0,
+            ..FailureStats::default()
+        });
         Self {
             colleagues,
             job: assignment.job.clone(),
@@ -93,7 +95,7 @@ impl MachineHealth {
 
     /// Resolves when the machine may take one task.
     pub(super) async fn wait_while_paused(&self) {
-        if self.is_failing() && Box::pin(self.others_fail_too()).await {
+        if self.is_failing() && Box::pin(self.pause_until_others_fail()).await {
             self.end_pause();
             let mut record = self.record.lock();
             record.failures_max = record.failures_max.max(record.failures.saturating_mul(2));
@@ -101,8 +103,8 @@ impl MachineHealth {
     }
 
     /// Watches the other machines for the time of one pause.
-    async fn others_fail_too(&self) -> bool {
-        if self.colleagues.read().await.is_alone {
+    async fn pause_until_others_fail(&self) -> bool {
+        if self.colleagues.cached_snapshot().await.is_alone {
             return true;
         }
 
@@ -121,7 +123,7 @@ impl MachineHealth {
             if !self.is_failing() {
                 return false;
             }
-            if self.colleagues.read().await.healthy.is_empty() {
+            if self.colleagues.cached_snapshot().await.healthy.is_empty() {
                 return true;
             }
 
@@ -147,7 +149,7 @@ impl MachineHealth {
     fn warn_of_pause(&self) {
         let mut record = self.record.lock();
         if !std::mem::replace(&mut record.has_warned, true) {
-            let Record { failures, last_reason, .. } = &*record;
+            let FailureStats { failures, last_reason, .. } = &*record;
             let text = format!(
                 "paused, because {failures} tasks in a row have failed only there: {last_reason}"
             );
@@ -159,7 +161,7 @@ impl MachineHealth {
         let mut record = self.record.lock();
         record.pause = Duration::ZERO;
         if std::mem::take(&mut record.has_warned) {
-            self.colleagues.member.update(&self.name, |job| job.warning = None);
+            self.colleagues.member.update_job_entry(&self.name, |job| job.warning = None);
         }
     }
 }

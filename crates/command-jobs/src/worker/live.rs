@@ -65,7 +65,7 @@ impl Live {
         scopeguard::guard(task.index, |index| {
             let mut tasks = self.tasks.lock();
             match tasks.get_mut(&index) {
-                Some(it) if it.printed != [0; 2] || self.has_waited(it) => it.has_ended = true,
+                Some(it) if it.printed != [0; 2] || self.may_print_early(it) => it.has_ended = true,
                 _ => drop(tasks.remove(&index)),
             }
         })
@@ -77,7 +77,7 @@ impl Live {
         let mut all = Vec::new();
 
         for (index, shown) in
-            tasks.iter_mut().filter(|(index, shown)| **index == next || self.has_waited(shown))
+            tasks.iter_mut().filter(|(index, shown)| **index == next || self.may_print_early(shown))
         {
             let Some(spools) = &shown.spools else { continue };
             let streams = [0, 1].map(|stream| {
@@ -108,7 +108,7 @@ impl Live {
         shown.filter(|shown| shown.token == token).map_or([0; 2], |shown| shown.printed)
     }
 
-    fn has_waited(&self, shown: &ShownCommand) -> bool {
+    fn may_print_early(&self, shown: &ShownCommand) -> bool {
         !self.keeps_order && shown.began.elapsed() > WAIT_FOR_EARLIER_TASKS
     }
 }

@@ -50,8 +50,8 @@ impl MachineWorker {
         })
     }
 
-    /// Lists the job during `work`, and afterwards if that finds the machine [unfit](super::unfit).
-    pub(crate) async fn join_job(
+    /// Lists the job during `work`, and afterwards if that finds the machine unfit.
+    pub(crate) async fn list_job_during(
         &self,
         status: &Status,
         work: impl Future<Output = Result<(), Error>>,
@@ -61,7 +61,7 @@ impl MachineWorker {
         match work.await {
             Err(error) if error.kind() == ErrorKind::Unsupported => {
                 (self.warn)(&format!("{} leaves the job `{name}`: {}", self.name, error.message()));
-                self.update(name, |job| job.left = Some(error.message().to_owned()));
+                self.update_job_entry(name, |job| job.left = Some(error.message().to_owned()));
                 Ok(())
             }
             result => {
@@ -91,12 +91,13 @@ impl MachineWorker {
         let dispatcher = Dispatcher::new(self, assignment, site, ready);
         let worker =
             job.worker().only(status.id).on(self.worker.clone()).gate(dispatcher.gate.clone());
-        let worker = worker.counting(submitter.as_ref().map(|submitter| submitter.crashes.clone()));
+        let worker = worker
+            .with_crash_counter(submitter.as_ref().map(|submitter| submitter.crashes.clone()));
 
         // On the thread of the tasks, the end of one starts the next without a wake-up.
         let (alive, ended) = oneshot::channel::<()>();
-        let work =
-            worker.run_until(async { _ = ended.await }, move |task| dispatcher.clone().run(task));
+        let work = worker
+            .run_until(async { _ = ended.await }, move |task| dispatcher.clone().handle_task(task));
         let mut work = althing_spawn::task(work);
 
         let joined = tokio::select! {
@@ -125,17 +126,17 @@ impl MachineWorker {
     /// Prints a warning, and shows it to the job's submitter.
     pub(super) fn warn(&self, job: &str, text: String) {
         (self.warn)(&format!("{}: {text}", self.name));
-        self.update(job, |entry| entry.warning = Some(text));
+        self.update_job_entry(job, |entry| entry.warning = Some(text));
     }
 
-    pub(super) fn update(&self, job: &str, change: impl FnOnce(&mut JobEntry)) {
+    pub(super) fn update_job_entry(&self, job: &str, change: impl FnOnce(&mut JobEntry)) {
         self.jobs.lock().get_mut(job).map(change);
     }
 
     fn listed_jobs(&self) -> Vec<JobEntry> {
         let mut jobs = Vec::from_iter(self.jobs.lock().values().cloned());
         for job in &mut jobs {
-            job.tasks = self.tasks.of_job(job.id);
+            job.tasks = self.tasks.task_numbers_of(job.id);
             job.running = job.tasks.len();
             job.tasks.sort_unstable();
             job.tasks.truncate(LISTED_TASKS_MAX);

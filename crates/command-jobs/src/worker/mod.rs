@@ -167,12 +167,12 @@ impl Machine {
             match &assignment.submitter {
                 None if description.needs_submitter() => self.serve_submitter(assignment).await,
                 Some(submitter) if description.files.is_some() => {
-                    self.work_over_link(assignment, submitter, stop).await
+                    self.work_over_local_link(assignment, submitter, stop).await
                 }
                 _ => self.work_directly(assignment, stop).await,
             }
         };
-        self.member.join_job(&assignment.status, pin!(work)).await
+        self.member.list_job_during(&assignment.status, pin!(work)).await
     }
 
     async fn work_directly(
@@ -211,7 +211,7 @@ impl Machine {
     }
 
     /// Files take the same way to the submitter's own tasks as to any other.
-    async fn work_over_link(
+    async fn work_over_local_link(
         &self,
         assignment: &Assignment,
         submitter: &Submitter,
@@ -272,7 +272,7 @@ impl Machine {
         let get = || {
             let on_wait =
                 || self.member.warn(name, format!("`{name}` waits for room in the cache"));
-            LocalCopy::get(
+            LocalCopy::fetch(
                 (&self.member.client, name),
                 &self.host.settings.files,
                 &description.sent,
@@ -280,10 +280,10 @@ impl Machine {
             )
         };
 
-        if self.is_held_back(status).await {
+        if self.waits_for_earlier_job(status).await {
             // The submitter may wait for this copy, and the earlier job for its room.
             let _serving = get().await?.into_peers();
-            while self.is_held_back(status).await {
+            while self.waits_for_earlier_job(status).await {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
@@ -291,7 +291,7 @@ impl Machine {
     }
 
     /// Returns whether the job waits for an earlier one that can still succeed.
-    async fn is_held_back(&self, status: &Status) -> bool {
+    async fn waits_for_earlier_job(&self, status: &Status) -> bool {
         let job = CommandJob::new(&self.member.client, &status.name);
         matches!(job.may_start(status).await, Ok(false))
     }

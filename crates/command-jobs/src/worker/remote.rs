@@ -38,7 +38,7 @@ impl RemoteHost {
             AttemptError::Stopped
         })?;
 
-        let (mut from, mut to) = tokio::io::split(link.open().await?);
+        let (mut from, mut to) = tokio::io::split(link.open_stream().await?);
         let prepare_machine = async {
             wire::send(
                 &mut to,
@@ -50,7 +50,7 @@ impl RemoteHost {
                 return Ok(());
             }
 
-            let mut stream = link.open().await?;
+            let mut stream = link.open_stream().await?;
             wire::send(&mut stream, Request::Sent).await?;
             let announce = async {
                 for base in bases {
@@ -84,13 +84,13 @@ impl RemoteHost {
         recording: &OutputRecording,
         stop: impl Future<Output = ()>,
     ) -> AttemptResult {
-        let _listed = self.contact.tasks.add(self.plan.id, order.index + 1);
+        let _listed = self.contact.tasks.occupy_slot(self.plan.id, order.index + 1);
 
         let transferred = versions_of_transfers(order).await;
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
 
-        let (mut from, mut to) = tokio::io::split(self.contact.link.open().await?);
-        let running = scopeguard::guard((), |()| self.stop(number));
+        let (mut from, mut to) = tokio::io::split(self.contact.link.open_stream().await?);
+        let running = scopeguard::guard((), |()| self.request_stop(number));
         wire::send(&mut to, Request::Run(number, order.clone())).await?;
 
         let exchange = async {
@@ -98,19 +98,19 @@ impl RemoteHost {
                 return *verdict;
             }
             tokio::select! {
-                verdict = self.download(order, recording, &mut from) => verdict,
+                verdict = self.receive_results(order, recording, &mut from) => verdict,
                 Err(setback) = self.upload(order, feed, &mut to) => Err(setback),
             }
         };
 
-        let mut ran = with_background(exchange, stop.map(|()| self.stop(number))).await?;
+        let mut ran = with_background(exchange, stop.map(|()| self.request_stop(number))).await?;
         ScopeGuard::into_inner(running);
 
         if let Some(versions) = transferred.filter(|_| ran.failure.is_none()) {
             let paths = order.paths_to_return(&ran.output.matches);
             let stamp = self.origin.returns.stamp_of_transfers(
                 versions,
-                self.attempt(order),
+                self.attempt_id(order),
                 &paths,
                 &ran.output.new_paths,
             );
@@ -126,15 +126,15 @@ impl RemoteHost {
         Ok(ran)
     }
 
-    const fn attempt(&self, order: &RunOrder) -> Attempt {
+    const fn attempt_id(&self, order: &RunOrder) -> Attempt {
         Attempt { job: self.plan.id, index: order.index, token: order.token }
     }
 
-    fn stop(self: &Arc<Self>, number: u64) {
+    fn request_stop(self: &Arc<Self>, number: u64) {
         let remote = self.clone();
         // If the link has broken, the host ends all commands by itself.
         althing_spawn::task(async move {
-            wire::send(&mut remote.contact.link.open().await?, Request::Stop(number)).await
+            wire::send(&mut remote.contact.link.open_stream().await?, Request::Stop(number)).await
         });
     }
 
@@ -155,7 +155,7 @@ impl RemoteHost {
         feed::send(block, to).await
     }
 
-    async fn download(
+    async fn receive_results(
         &self,
         order: &RunOrder,
         recording: &OutputRecording,
@@ -167,7 +167,7 @@ impl RemoteHost {
         let mut ran = loop {
             match wire::receive_with_payload(from).await? {
                 (Event::Output(stream), bytes) => {
-                    recording.add_kept(stream, &bytes).map_err(|fault| match fault {
+                    recording.add_remote_output(stream, &bytes).map_err(|fault| match fault {
                         RecordingError::OfTask(reason) => AttemptError::OfTask(reason),
                         RecordingError::OfMachine(reason) => AttemptError::OfSubmitter(reason),
                     })?
@@ -181,10 +181,10 @@ impl RemoteHost {
                         return Err(AttemptError::Lost);
                     }
                     let paths = order.paths_to_return(&found);
-                    staged = self.origin.returns.stage(self.attempt(order), paths, from).await?;
+                    staged = self.origin.returns.stage(self.attempt_id(order), paths, from).await?;
                     matches = found;
                 }
-                (Event::Rest, _) => self.receive_rest(order, from).await?,
+                (Event::Rest, _) => self.receive_unreturned(order, from).await?,
                 (Event::Ended(verdict), _) => break (*verdict)?,
                 (Event::Admitted, _) => return Err(AttemptError::Lost),
             }
@@ -197,7 +197,7 @@ impl RemoteHost {
         Ok(ran)
     }
 
-    async fn receive_rest(
+    async fn receive_unreturned(
         &self,
         order: &RunOrder,
         from: &mut impl WireReader,

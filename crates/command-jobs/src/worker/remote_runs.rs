@@ -51,7 +51,7 @@ impl RemoteRun {
     /// Waits for the command on behalf of `task`. Returns `None` if an earlier holder has got its
     /// result, or if the task loses its lease. The command then waits for a further holder for
     /// the time of `grace`.
-    pub(super) async fn follow(
+    pub(super) async fn wait_for_result(
         self: Arc<Self>,
         task: &Task<Input>,
         grace: Duration,

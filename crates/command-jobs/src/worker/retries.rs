@@ -17,7 +17,7 @@ use crate::protocol::JobPlan;
 
 /// The least number of attempts of a task whose files did not fit the disk. Its command has not
 /// run.
-const TRIES_FOR_ROOM: u32 = 3;
+const DISK_FULL_TRIES_MIN: u32 = 3;
 /// How long a healthy machine leaves a task to others, which may be busy for much longer.
 const DECLINE_TIME_MAX: Duration = Duration::from_secs(60);
 /// The number of declined tasks that a machine remembers.
@@ -72,7 +72,7 @@ impl Retries {
         Self { colleagues, tries, has_histories, declined: Mutex::default() }
     }
 
-    pub(super) async fn read(&self, index: u64) -> FailureHistory {
+    pub(super) async fn read_history(&self, index: u64) -> FailureHistory {
         if self.has_histories
             && let Ok(Some(entry)) = self.colleagues.member.client.kv().get(&self.key(index)).await
             && let Ok(stored) = serde_json::from_slice(&entry.value)
@@ -108,7 +108,7 @@ impl Retries {
         None
     }
 
-    pub(super) async fn after_failure(
+    pub(super) async fn record_failure_and_route(
         &self,
         history: &mut FailureHistory,
         is_failing: bool,
@@ -116,7 +116,8 @@ impl Retries {
         history.failures += 1;
         history.machines.insert(self.colleagues.member.name.clone());
 
-        if history.failures >= self.tries.max(if history.lacked_room { TRIES_FOR_ROOM } else { 1 })
+        if history.failures
+            >= self.tries.max(if history.lacked_room { DISK_FULL_TRIES_MIN } else { 1 })
         {
             return RetryLocation::Nowhere;
         }
@@ -138,7 +139,7 @@ impl Retries {
     }
 
     /// Lets `job retry` start with all attempts.
-    pub(super) async fn forget(&self, history: &FailureHistory) {
+    pub(super) async fn delete_history(&self, history: &FailureHistory) {
         if history.is_stored {
             // The key expires.
             let _ = self.colleagues.member.client.kv().delete(&self.key(history.index)).await;
@@ -146,7 +147,7 @@ impl Retries {
     }
 
     async fn has_better_machine(&self, history: &FailureHistory, is_failing: bool) -> bool {
-        let healthy = Box::pin(self.colleagues.read()).await.healthy;
+        let healthy = Box::pin(self.colleagues.cached_snapshot()).await.healthy;
         healthy.iter().any(|name| is_failing || !history.machines.contains(name))
     }
 

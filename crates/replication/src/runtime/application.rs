@@ -140,7 +140,7 @@ pub struct Verdict {
     pub index: Index,
     /// The members that have the state of the majority.
     pub agreeing: Vec<NodeId>,
-    /// Without a majority, these are all that have responded.
+    /// If the states differ without a majority, these are all that have responded.
     pub mismatched: Vec<NodeId>,
 }
 

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use crate::runtime::handle::{Handle, Shared};
 
 /// The pause after a failed save.
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const SAVE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct IdentityTracker {
@@ -71,7 +71,7 @@ impl IdentityTracker {
     }
 
     /// Saves each change once the log has an identity, until dropped.
-    pub(crate) async fn keep_saved(self: Arc<Self>, handle: Handle) {
+    pub(crate) async fn persist_changes(self: Arc<Self>, handle: Handle) {
         let mut membership = handle.subscribe_membership();
         let mut changes = self.record.subscribe();
         let mut saved = None;
@@ -94,7 +94,7 @@ impl IdentityTracker {
             if view.current.identity().is_some() && saved.as_ref() != Some(&record) {
                 if let Err(error) = self.save(record.clone()).await {
                     tracing::warn!("cannot save the cluster identity: {error}");
-                    sleep(RETRY_INTERVAL).await;
+                    sleep(SAVE_RETRY_DELAY).await;
                     continue;
                 }
                 let earlier = saved.as_ref().and_then(IdentityRecord::identity);

@@ -190,7 +190,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
 
             tokio::select! {
                 biased;
-                Some(finished) = self.application.finished() => self.on_finished(finished)?,
+                Some(finished) = self.application.finished() => self.on_apply_finished(finished)?,
                 Some(event) = inboxes.events.recv() => self.on_event(event)?,
                 Some(inbound) = inboxes.received.recv() => self.on_peer_event(inbound),
                 Some(request) = inboxes.requests.own.recv() => self.on_own_request(request),
@@ -351,7 +351,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
             let replica = &mut self.replica;
             self.progress.proposals.submit_parked(|id, payload| replica.propose(now, id, payload));
             self.call(now, |application, context| application.propose_due(context));
-            self.propose_turn_message(now);
+            self.update_snapshot_turn(now);
             if let Some(id) = self.reads.start_attempt(now, self.leader.is_some()) {
                 self.replica.read(now, id);
             }
@@ -398,7 +398,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
             Output::Commit { to } => self.commit = to,
             Output::Refused { id, reason } => self.progress.proposals.on_rejected(id, reason),
             Output::ReadReady { id, index } => {
-                self.reads.on_response(id, index);
+                self.reads.on_read_index(id, index);
                 self.reads.on_applied(self.progress.applied.index);
             }
             Output::ReadRefused { id, .. } => self.reads.on_rejected(id),
@@ -481,7 +481,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         let unknown = self.progress.proposals.expire(now - self.timeout_extension());
         self.reads.expire_and_retry(now, self.timeout_extension());
         self.member_requests.expire(now);
-        self.propose_identity(now);
+        self.propose_cluster_identity(now);
         self.auto_promote_learner(now);
         self.resign_if_installing_snapshot(now);
         self.send_probes_if_due(now);

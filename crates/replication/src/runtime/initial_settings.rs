@@ -30,7 +30,7 @@ impl Settings {
         }
 
         let record = serde_json::from_slice(&fs::read(path)?).ok();
-        let loaded = record.and_then(|record| self.with_record(&record));
+        let loaded = record.and_then(|record| self.with_recorded_settings(&record));
         *self = loaded.ok_or_else(|| io::Error::other(format!("{FILE} is damaged")))?;
         Ok(true)
     }
@@ -62,7 +62,7 @@ impl Settings {
         File::open(&self.data)?.sync_all()
     }
 
-    fn with_record(&self, record: &Value) -> Option<Self> {
+    fn with_recorded_settings(&self, record: &Value) -> Option<Self> {
         let text = |value: &Value| value.as_str().map(str::to_owned);
         let member = |member: &Value| {
             Some(MemberAddress { name: text(&member["name"])?, peer: text(&member["peer"])? })

@@ -69,7 +69,7 @@ impl Socket {
         }
     }
 
-    fn register(self) -> io::Result<(Listener, TlsUse)> {
+    fn into_async_listener(self) -> io::Result<(Listener, TlsUse)> {
         let socket = match &self.listener {
             Listener::Tcp(socket) => SockRef::from(socket),
             Listener::Unix(socket) => SockRef::from(socket),
@@ -136,7 +136,7 @@ pub async fn starts_with_tls(stream: &TcpStream) -> io::Result<bool> {
 impl ListenerSet {
     /// Registers the sockets with the current runtime.
     pub fn new(sockets: Vec<impl Into<Socket>>) -> io::Result<Self> {
-        let sockets = sockets.into_iter().map(|socket| socket.into().register());
+        let sockets = sockets.into_iter().map(|socket| socket.into().into_async_listener());
         Ok(Self { sockets: sockets.collect::<io::Result<_>>()?, next: 0 })
     }
 

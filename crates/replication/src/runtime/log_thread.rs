@@ -43,7 +43,7 @@ pub(crate) fn start(
         };
 
         let result = log.run(&incoming, &events);
-        log.mark_commit();
+        log.write_commit_mark();
         let spare = log.spare.take();
         if let Err(error) = result.and_then(|()| log.wal.close()) {
             // The driver may have stopped already.
@@ -81,8 +81,8 @@ const ZERO_FILL_COMMIT_BYTES_MAX: usize = 64 << 10;
 const PREALLOCATION_RETRY_COMMITS: u32 = 10_000;
 
 const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
-/// The time by which the commit mark can lag.
-const MARK_INTERVAL: Duration = Duration::from_millis(10);
+/// The least time between two periodic writes of the commit mark.
+const COMMIT_MARK_INTERVAL: Duration = Duration::from_millis(10);
 /// The interval at which an idle log checks whether the mark is behind.
 const IDLE_MARK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -128,10 +128,10 @@ impl LogWriter {
     }
 
     fn next_write(&mut self, incoming: &Receiver<LogWrite>) -> Option<LogWrite> {
-        let mut wait = MARK_INTERVAL;
+        let mut wait = COMMIT_MARK_INTERVAL;
         loop {
-            if self.marked.1.elapsed() >= MARK_INTERVAL {
-                self.mark_commit();
+            if self.marked.1.elapsed() >= COMMIT_MARK_INTERVAL {
+                self.write_commit_mark();
             }
             match incoming.recv_timeout(wait) {
                 Err(RecvTimeoutError::Timeout) => wait = (wait * 2).min(IDLE_MARK_INTERVAL),
@@ -140,7 +140,7 @@ impl LogWriter {
         }
     }
 
-    fn mark_commit(&mut self) {
+    fn write_commit_mark(&mut self) {
         let held = self.shared.published.durable_committed_index();
         if let Some(mark) = self.mark.as_mut().filter(|_| held > self.marked.0) {
             // The log's own writes report a failing disk.

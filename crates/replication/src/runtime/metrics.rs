@@ -72,12 +72,12 @@ impl Gauge {
 /// by an unbounded bucket.
 #[derive(Debug, Default)]
 pub struct Histogram {
-    buckets: [AtomicU64; Self::BUCKETS],
+    buckets: [AtomicU64; Self::BUCKET_COUNT],
     nanoseconds: AtomicU64,
 }
 
 impl Histogram {
-    const BUCKETS: usize = 21;
+    const BUCKET_COUNT: usize = 21;
     const FIRST_BOUND_LOG2_MICROSECONDS: u32 = 4;
 
     /// Records one duration.
@@ -94,9 +94,9 @@ impl Histogram {
 
     /// Returns the upper bound in seconds and the non-cumulative count of each bucket. The last
     /// bound is infinite.
-    pub fn buckets(&self) -> [(f64, u64); Self::BUCKETS] {
+    pub fn buckets(&self) -> [(f64, u64); Self::BUCKET_COUNT] {
         std::array::from_fn(|bucket| {
-            let bound = if bucket + 1 == Self::BUCKETS {
+            let bound = if bucket + 1 == Self::BUCKET_COUNT {
                 f64::INFINITY
             } else {
                 Duration::from_micros(1 << (bucket as u32 + Self::FIRST_BOUND_LOG2_MICROSECONDS))
@@ -111,7 +111,7 @@ impl Histogram {
         // The number of bits of `microseconds - 1` is the exponent of the next power of two.
         let exponent = u64::BITS - microseconds.saturating_sub(1).leading_zeros();
         let bucket = exponent.saturating_sub(Self::FIRST_BOUND_LOG2_MICROSECONDS) as usize;
-        bucket.min(Self::BUCKETS - 1)
+        bucket.min(Self::BUCKET_COUNT - 1)
     }
 }
 

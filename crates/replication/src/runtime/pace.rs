@@ -28,7 +28,7 @@ impl Pace {
     /// Returns a function for the job to call between its steps. It pauses the thread for as long
     /// as the job has worked.
     pub fn into_pauses(self) -> impl FnMut() {
-        pauses(move || f32::from(!self.is_urgent.load(Ordering::Relaxed)))
+        new_throttle(move || f32::from(!self.is_urgent.load(Ordering::Relaxed)))
     }
 }
 
@@ -36,10 +36,12 @@ impl Pace {
 /// use. `activity` returns a number that changes with each request.
 pub fn pauses_while_active(factor: f32, activity: impl Fn() -> u64) -> impl FnMut() {
     let mut watch = ActivityWatch { last: activity(), idle_at: Instant::now() };
-    pauses(move || if watch.is_active(Instant::now(), activity()) { factor } else { 0.0 })
+    new_throttle(
+        move || if watch.observe_activity(Instant::now(), activity()) { factor } else { 0.0 },
+    )
 }
 
-fn pauses(mut factor: impl FnMut() -> f32) -> impl FnMut() {
+fn new_throttle(mut factor: impl FnMut() -> f32) -> impl FnMut() {
     let mut resumed = Instant::now();
     move || {
         let worked = resumed.elapsed();
@@ -56,7 +58,7 @@ struct ActivityWatch {
 }
 
 impl ActivityWatch {
-    fn is_active(&mut self, now: Instant, activity: u64) -> bool {
+    fn observe_activity(&mut self, now: Instant, activity: u64) -> bool {
         if std::mem::replace(&mut self.last, activity) != activity {
             self.idle_at = now + IDLE_AFTER;
         }
@@ -73,8 +75,9 @@ mod tests {
         let start = Instant::now();
         let mut watch = ActivityWatch { last: 7, idle_at: start };
         let steps = [(0, 7), (1, 8), (2, 8), (3, 8), (4, 9)];
-        let seen =
-            steps.map(|(time, activity)| watch.is_active(start + IDLE_AFTER / 2 * time, activity));
+        let seen = steps.map(|(time, activity)| {
+            watch.observe_activity(start + IDLE_AFTER / 2 * time, activity)
+        });
         assert_eq!(seen, [false, true, true, false, true]);
     }
 }

@@ -47,7 +47,7 @@ impl PeerPositionTracker {
     }
 
     /// Returns the recorded position of `member` if its log now ends earlier, at `last`.
-    pub(crate) fn position_beyond(&self, member: NodeId, last: Index) -> Option<Index> {
+    pub(crate) fn detect_rollback(&self, member: NodeId, last: Index) -> Option<Index> {
         self.state.lock().peer_positions.position_beyond(member, last)
     }
 

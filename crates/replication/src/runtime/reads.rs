@@ -80,7 +80,7 @@ impl Reads {
     }
 
     /// Records the read index of an attempt.
-    pub(crate) fn on_response(&mut self, id: ReadId, index: Index) {
+    pub(crate) fn on_read_index(&mut self, id: ReadId, index: Index) {
         if let Some(attempt) = self.attempts.remove(&id) {
             self.ready.entry(index).or_default().extend(attempt.waiting);
         }
@@ -162,7 +162,7 @@ mod tests {
         assert_eq!(reads.start_attempt(Time::ZERO, false), None, "there is no leader");
         let id = reads.start_attempt(Time::ZERO, true).expect("two reads wait");
         assert_eq!(reads.start_attempt(Time::ZERO, true), None);
-        reads.on_response(id, Index(7));
+        reads.on_read_index(id, Index(7));
         reads.on_applied(Index(6));
         assert!(outcomes[0].try_recv().is_err());
         reads.on_applied(Index(7));
@@ -177,10 +177,10 @@ mod tests {
         reads.expire_and_retry(Time::ZERO + RETRY, Duration::ZERO);
         let new = reads.start_attempt(Time::ZERO + RETRY, true).expect("the read is retried");
         assert_ne!(old, new);
-        reads.on_response(old, Index(1));
+        reads.on_read_index(old, Index(1));
         reads.on_applied(Index(1));
         assert!(outcome.try_recv().is_err(), "the old response is ignored");
-        reads.on_response(new, Index(1));
+        reads.on_read_index(new, Index(1));
         reads.on_applied(Index(1));
         assert_eq!(outcome.try_recv(), Ok(Ok(())));
     }

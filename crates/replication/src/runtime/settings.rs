@@ -247,7 +247,7 @@ impl Settings {
 
 /// Returns the ID that stands for the member called `name` in a bootstrap request, whatever the
 /// cluster token is.
-pub(crate) fn name_id(name: &str) -> NodeId {
+pub(crate) fn bootstrap_id_of_name(name: &str) -> NodeId {
     node_id_of(&[name])
 }
 

@@ -27,7 +27,7 @@ const CHUNK_BYTES: usize = 2 << 20;
 const DOWNLOAD_RETENTION: Duration = Duration::from_secs(30);
 
 /// The least time between attempts to replace a damaged snapshot, which fail on a full disk.
-const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(30);
+const DAMAGE_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The state of any application. Only the driver knows its type.
 pub(crate) type AnyState = Box<dyn Any + Send>;
@@ -188,7 +188,7 @@ impl SnapshotWorker {
     /// an older one goes on with the newest.
     fn report_unreadable(&mut self, to: NodeId, id: LogId, error: &SnapshotError) -> Event {
         let is_reported =
-            self.last_damage.is_some_and(|time| time.elapsed() < REPLACEMENT_INTERVAL);
+            self.last_damage.is_some_and(|time| time.elapsed() < DAMAGE_REPORT_INTERVAL);
         if self.newest != Some(id) || is_reported {
             return Event::ChunkLoaded { to, chunk: None };
         }

@@ -10,7 +10,7 @@ use crate::runtime::listener_set::Socket;
 use crate::runtime::peers::{
     BootstrapCheck, BootstrapError, BootstrapRequest, JoinError, Joiner, NodeIdentity, Transport,
 };
-use crate::runtime::settings::{Settings, name_id};
+use crate::runtime::settings::{Settings, bootstrap_id_of_name};
 
 /// Joins or bootstraps the cluster. It waits until the peers allow or refuse that.
 pub async fn ask_peers(
@@ -31,7 +31,7 @@ pub async fn is_awaited(
     transport: &Transport,
     earlier: Option<NodeId>,
 ) -> bool {
-    joiner(settings, transport).is_awaited(earlier).await
+    joiner(settings, transport).can_join_anew(earlier).await
 }
 
 /// Checks with the other initial members that this node may bootstrap the cluster.
@@ -46,7 +46,7 @@ async fn run_bootstrap_check(
     let others = settings.members.iter().filter(|member| member.name != settings.name);
     let check = BootstrapCheck {
         request: BootstrapRequest { cluster, node, protocol },
-        name_id: name_id(&settings.name),
+        name_id: bootstrap_id_of_name(&settings.name),
         others: others.map(|member| member.peer.clone()).collect(),
         transport: Arc::clone(transport),
     };

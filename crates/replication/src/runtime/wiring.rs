@@ -49,12 +49,12 @@ impl<A: Application> Runtime<A> {
     /// code below this point is generic over the protocol.
     pub async fn run(self, stop: impl Future<Output = ()>) -> Result<Stopping, NodeError> {
         match self.settings.consensus {
-            Consensus::Raft => self.run_with::<RaftRules>(stop).await,
-            Consensus::Paxos => self.run_with::<PaxosRules>(stop).await,
+            Consensus::Raft => self.run_with_protocol::<RaftRules>(stop).await,
+            Consensus::Paxos => self.run_with_protocol::<PaxosRules>(stop).await,
         }
     }
 
-    async fn run_with<P: Protocol>(
+    async fn run_with_protocol<P: Protocol>(
         self,
         stop: impl Future<Output = ()>,
     ) -> Result<Stopping, NodeError> {
@@ -112,7 +112,7 @@ impl<A: Application> Runtime<A> {
 
         let mut tasks = JoinSet::new();
         tasks.spawn_boxed(peer_positions.save_periodically(handle.clone()));
-        tasks.spawn_boxed(cluster_identity.keep_saved(handle.clone()));
+        tasks.spawn_boxed(cluster_identity.persist_changes(handle.clone()));
         if let Some(promise) = stale_promise {
             tasks.spawn_boxed(promise.shorten_after_expiry());
         }

@@ -20,23 +20,26 @@ pub(super) struct Acls {
 
 impl Acls {
     pub(super) fn of(path: &Path) -> io::Result<Self> {
-        Ok(Self { access: read(path, ACCESS_ATTRIBUTE)?, default: read(path, DEFAULT_ATTRIBUTE)? })
+        Ok(Self {
+            access: read_acl(path, ACCESS_ATTRIBUTE)?,
+            default: read_acl(path, DEFAULT_ATTRIBUTE)?,
+        })
     }
 
     /// Returns the lists of something that is created in `folder`.
-    pub(super) fn of_child(folder: &Path) -> io::Result<Self> {
-        let default = read(folder, DEFAULT_ATTRIBUTE)?;
+    pub(super) fn inherited_from(folder: &Path) -> io::Result<Self> {
+        let default = read_acl(folder, DEFAULT_ATTRIBUTE)?;
         Ok(Self { access: default.clone(), default })
     }
 
     /// A list includes the mode, so this changes that too.
     pub(super) fn apply(&self, path: &Path) -> io::Result<()> {
-        write(path, ACCESS_ATTRIBUTE, &self.access)?;
-        if path.is_dir() { write(path, DEFAULT_ATTRIBUTE, &self.default) } else { Ok(()) }
+        write_acl(path, ACCESS_ATTRIBUTE, &self.access)?;
+        if path.is_dir() { write_acl(path, DEFAULT_ATTRIBUTE, &self.default) } else { Ok(()) }
     }
 }
 
-fn read(path: &Path, name: &str) -> io::Result<Vec<u8>> {
+fn read_acl(path: &Path, name: &str) -> io::Result<Vec<u8>> {
     if !althing_os::disk::HAS_POSIX_ACLS {
         return Ok(Vec::new());
     }
@@ -47,9 +50,9 @@ fn read(path: &Path, name: &str) -> io::Result<Vec<u8>> {
     }
 }
 
-fn write(path: &Path, name: &str, list: &[u8]) -> io::Result<()> {
+fn write_acl(path: &Path, name: &str, list: &[u8]) -> io::Result<()> {
     match list {
-        _ if read(path, name)? == list => Ok(()),
+        _ if read_acl(path, name)? == list => Ok(()),
         [] => Ok(lremovexattr(path, name)?),
         _ => Ok(lsetxattr(path, name, list, XattrFlags::empty())?),
     }

@@ -31,7 +31,8 @@ impl Addresses {
             Self::All { local, towards_engine } => (local, *towards_engine),
         };
 
-        let first = first.filter(|own| !own.is_loopback() && route::covers(local.ip(), *own));
+        let first =
+            first.filter(|own| !own.is_loopback() && route::listener_accepts(local.ip(), *own));
         let others = route::own_addresses(local.ip()).into_iter().filter(|own| Some(*own) != first);
         let mut all = Vec::from_iter(first.into_iter().chain(others).take(ADDRESSES_MAX));
         if all.is_empty() {
@@ -65,7 +66,7 @@ pub(super) async fn bind(share: &Share) -> Result<(TcpListener, Addresses), Erro
 }
 
 /// Returns the same settings without a fixed port.
-pub(super) fn with_free_port(share: &Share) -> Result<Share, Error> {
+pub(super) fn without_fixed_port(share: &Share) -> Result<Share, Error> {
     let advertised = share.advertise.as_deref().map(split_host_and_port).transpose()?;
     Ok(Share {
         listen: share.listen.map(|address| SocketAddr::new(address.ip(), 0)),
@@ -103,7 +104,8 @@ fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Error> {
 /// machine's name, which Debian resolves to 127.0.1.1.
 async fn own_address_towards(host: Option<&str>) -> Option<IpAddr> {
     let host = host?.to_ascii_lowercase();
-    let own = lookup_host((&*host, 1)).await.ok()?.find_map(route::own_address)?.to_canonical();
+    let own =
+        lookup_host((&*host, 1)).await.ok()?.find_map(route::source_address_for)?.to_canonical();
     let is_machine_name = host.parse::<IpAddr>().is_err() && !host.contains("localhost");
     (is_machine_name || !own.is_loopback()).then_some(own)
 }

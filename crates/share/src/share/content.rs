@@ -34,7 +34,7 @@ impl Content {
     }
 
     /// Returns whether `data` is that piece.
-    pub(super) fn has_piece(&self, piece: u32, data: &[u8]) -> bool {
+    pub(super) fn matches_piece(&self, piece: u32, data: &[u8]) -> bool {
         let Manifest { layout, digests } = &self.manifest;
         data.len() == layout.piece_length(piece) && digest(data) == digests[piece as usize]
     }

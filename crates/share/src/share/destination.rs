@@ -16,11 +16,11 @@ use althing_engine_api::{Error, ErrorKind};
 use althing_swarm::{Digest, Kind};
 
 use super::content::Content;
-use super::disk::{find_path, is_of_other_user};
+use super::disk::{find_path, is_untrusted_entry};
 use super::files::{BlockingWork, HIDDEN_PREFIX, Root, digest, file_error, inner_path};
 use super::receipt::Receipt;
 use super::staging::Staging;
-use super::tracker::Record;
+use super::tracker::ShareRecord;
 use super::{Selection, Share, permissions, scan};
 
 /// A fetch on another machine can move the copy while this one looks at it.
@@ -34,7 +34,7 @@ pub(super) struct Destination {
     pub(super) target: Root,
     share: Share,
     content: Arc<Content>,
-    record: Record,
+    record: ShareRecord,
     former_versions: Vec<Digest>,
     /// The time in the receipt when this fetch began.
     first_time: Option<u64>,
@@ -54,19 +54,19 @@ impl Destination {
         share: Share,
         folder: &Path,
         content: Arc<Content>,
-        record: Record,
+        record: ShareRecord,
         former_versions: Vec<Digest>,
     ) -> Result<Self, Error> {
         let name = share.local_name.as_deref().unwrap_or_else(|| OsStr::from_bytes(content.name()));
         // A source could otherwise send the receipt for another path.
         if name.as_bytes().to_ascii_lowercase().starts_with(HIDDEN_PREFIX.as_bytes()) {
             return Err(
-                refusal(format!("the name {name:?} is reserved")).with_hint("pass --as NAME")
+                refusal_error(format!("the name {name:?} is reserved")).with_hint("pass --as NAME")
             );
         }
 
         let path = folder.join(name);
-        let target = if path.is_symlink() && !is_of_other_user(&path) {
+        let target = if path.is_symlink() && !is_untrusted_entry(&path) {
             path.canonicalize().map_err(|error| file_error("follow the link", &path, error))?
         } else {
             path.clone()
@@ -76,8 +76,8 @@ impl Destination {
     }
 
     /// Returns whether this version is in place already. Fails if it may not take the place.
-    pub(super) fn has_content(&self, work: &BlockingWork) -> Result<bool, Error> {
-        self.repeat_if_moved(|| match self.find_occupant(work)? {
+    pub(super) fn adopt_if_in_place(&self, work: &BlockingWork) -> Result<bool, Error> {
+        self.repeat_if_moved(|| match self.check_occupant(work)? {
             Occupant::ThisVersion => self.adopt_existing_copy().map(|()| true),
             Occupant::Nothing | Occupant::Replaceable => Ok(false),
         })
@@ -92,12 +92,12 @@ impl Destination {
         mut before_move: impl FnMut(),
     ) -> Result<(), Error> {
         self.repeat_if_moved(|| {
-            let occupant = self.find_occupant(work)?;
+            let occupant = self.check_occupant(work)?;
             if occupant == Occupant::ThisVersion {
                 return self.adopt_existing_copy();
             }
 
-            let former = self.receipt().filter(|_| occupant == Occupant::Replaceable);
+            let former = self.read_receipt().filter(|_| occupant == Occupant::Replaceable);
             permissions::inherit_restrictions(
                 &staging.root(),
                 &self.target,
@@ -109,12 +109,12 @@ impl Destination {
             // After a crash, either version can be in place.
             let mut both = self.new_receipt();
             both.modes.extend(former.into_iter().flat_map(|receipt| receipt.modes));
-            self.write(&both)?;
+            self.write_receipt(&both)?;
 
             before_move();
             staging.move_into_place(occupant == Occupant::Replaceable)?;
             // No error may follow, because another attempt would swap the copies back.
-            let _ = self.write(&self.new_receipt());
+            let _ = self.write_receipt(&self.new_receipt());
             Ok(())
         })
     }
@@ -135,7 +135,7 @@ impl Destination {
         step()
     }
 
-    fn find_occupant(&self, work: &BlockingWork) -> Result<Occupant, Error> {
+    fn check_occupant(&self, work: &BlockingWork) -> Result<Occupant, Error> {
         let target = &self.target.0;
         let Ok(found) = target.symlink_metadata() else { return Ok(Occupant::Nothing) };
         if found.is_dir() && target.read_dir().is_ok_and(|mut children| children.next().is_none()) {
@@ -152,11 +152,13 @@ impl Destination {
         if !self.share.replaces {
             let place =
                 if *target == difference { String::new() } else { format!(" at {difference:?}") };
-            return Err(refusal(format!("{target:?} exists, and differs from the share{place}"))
-                .with_hint("choose another folder, or pass --replace"));
+            return Err(refusal_error(format!(
+                "{target:?} exists, and differs from the share{place}"
+            ))
+            .with_hint("choose another folder, or pass --replace"));
         }
 
-        let receipt = self.receipt();
+        let receipt = self.read_receipt();
         let time = receipt.as_ref().map(|receipt| receipt.time);
         if time != self.first_time && time > Some(self.record.time) {
             let message = format!("another fetch has put a newer version at {target:?}");
@@ -166,7 +168,7 @@ impl Destination {
         }
 
         self.require_no_mount()?;
-        self.require_data()?;
+        self.refuse_empty_replacement()?;
         // A user who names a link has not named what the link leads to.
         if self.share.local_name.is_none() || *target != self.path {
             self.require_fetched(receipt, work)?;
@@ -190,22 +192,21 @@ impl Destination {
             }
         };
 
-        let Some(foreign) = foreign.filter(|_| !self.is_one_of(&versions, work)) else {
+        let Some(foreign) = foreign.filter(|_| !self.matches_any_version(&versions, work)) else {
             return Ok(());
         };
 
         let share = &self.share.name;
         let name = target.file_name().unwrap_or_default();
         let folder = target.parent().unwrap_or(target);
-        Err(refusal(format!("no fetch of `{share}` is known to have made {foreign:?}")).with_hint(
-            format!(
+        Err(refusal_error(format!("no fetch of `{share}` is known to have made {foreign:?}"))
+            .with_hint(format!(
                 "move it away; to delete it, fetch into {folder:?} with --replace --as {name:?}"
-            ),
-        ))
+            )))
     }
 
     /// Recognizes a copy without a receipt by its digest.
-    fn is_one_of(&self, versions: &[Digest], work: &BlockingWork) -> bool {
+    fn matches_any_version(&self, versions: &[Digest], work: &BlockingWork) -> bool {
         let is_listed = |content: &Content| versions.contains(&digest(&content.encoded));
         !versions.is_empty()
             && scan::scan_content(&self.target, self.content.name(), &Selection::default(), work)
@@ -213,7 +214,7 @@ impl Destination {
     }
 
     /// A source whose disk is not mounted shares an empty folder, or one with only a marker.
-    fn require_data(&self) -> Result<(), Error> {
+    fn refuse_empty_replacement(&self) -> Result<(), Error> {
         if self.content.manifest.layout.size() > 0 || self.share.allows_empty {
             return Ok(());
         }
@@ -221,7 +222,7 @@ impl Destination {
         let has_files = self.content.entries().any(|(entry, _)| entry.kind != Kind::Folder);
         let lost = self.find_path(|_, found| found.is_file() && (found.len() > 0 || !has_files))?;
         lost.map_or(Ok(()), |_| {
-            Err(refusal(format!(
+            Err(refusal_error(format!(
                 "the share `{}` is empty, and {:?} is not",
                 self.share.name, self.path
             ))
@@ -238,7 +239,7 @@ impl Destination {
         self.find_path(|path, found| found.is_dir() && is_mount(path, found))?.map_or(
             Ok(()),
             |mount| {
-                Err(refusal(format!("{mount:?} is a mount point, and cannot be replaced"))
+                Err(refusal_error(format!("{mount:?} is a mount point, and cannot be replaced"))
                     .with_hint("unmount it, or choose another folder"))
             },
         )
@@ -246,11 +247,11 @@ impl Destination {
 
     /// Takes the copy that is in place, which can differ from this version in its modes.
     fn adopt_existing_copy(&self) -> Result<(), Error> {
-        let former = self.receipt();
+        let former = self.read_receipt();
         let is_written = former.as_ref().is_some_and(|former| former.found.is_none());
         if is_written || self.share.replaces {
             permissions::apply_source_restrictions(&self.target, &self.content, former.as_ref())?;
-        } else if permissions::is_wider(&self.target, &self.content) {
+        } else if permissions::is_more_permissive(&self.target, &self.content) {
             logging::warn!("{:?} is more open than its source; --replace closes it", self.path);
             return Ok(());
         }
@@ -262,11 +263,11 @@ impl Destination {
             receipt.modes.entry(path).and_modify(|new| *new &= mode);
         }
         // A copy in a read-only folder is whole all the same.
-        let _ = self.write(&receipt);
+        let _ = self.write_receipt(&receipt);
         Ok(())
     }
 
-    fn receipt(&self) -> Option<Receipt> {
+    fn read_receipt(&self) -> Option<Receipt> {
         Receipt::read(&self.target.0)
             .filter(|receipt| receipt.share == self.share.unversioned_name())
     }
@@ -277,7 +278,7 @@ impl Destination {
         Receipt { share, time: self.record.time, found: None, modes: modes.collect() }
     }
 
-    fn write(&self, receipt: &Receipt) -> Result<(), Error> {
+    fn write_receipt(&self, receipt: &Receipt) -> Result<(), Error> {
         receipt
             .write(&self.target.0)
             .map_err(|error| file_error("write beside", &self.target.0, error))
@@ -292,6 +293,6 @@ impl Destination {
     }
 }
 
-fn refusal(message: String) -> Error {
+fn refusal_error(message: String) -> Error {
     Error::new(ErrorKind::Input, message)
 }

@@ -87,18 +87,18 @@ impl Heartbeat {
     }
 }
 
-/// Frees the name of a folder in one step, and removes it. It logs what it cannot remove.
+/// Frees the name of a folder in one step, and removes it. It logs what stays under the new name.
 pub fn discard(folder: &Path) {
     let former = folder.with_extension(format!("old-{:08x}", rand::random::<u32>()));
     if fs::rename(folder, &former).is_ok()
-        && let Err(error) = remove(&former)
+        && let Err(error) = force_remove(&former)
     {
         logging::warn!("old files stay in {former:?}: {error}");
     }
 }
 
 /// Removes a file, or a folder even if it is read-only.
-pub(super) fn remove(path: &Path) -> io::Result<()> {
+pub(super) fn force_remove(path: &Path) -> io::Result<()> {
     if !path.symlink_metadata()?.is_dir() {
         return fs::remove_file(path);
     }
@@ -136,7 +136,7 @@ pub(super) fn find_path(
 }
 
 /// Returns whether another user has put `path` into a folder that is open to all, such as `/tmp`.
-pub(super) fn is_of_other_user(path: &Path) -> bool {
+pub(super) fn is_untrusted_entry(path: &Path) -> bool {
     let Ok(found) = path.symlink_metadata() else { return false };
     let Ok(parent) = path.with_file_name(".").metadata() else { return false };
     let trusted = [rustix::process::geteuid().as_raw(), parent.uid()];

@@ -23,16 +23,16 @@ pub(super) const HIDDEN_PREFIX: &str = ".althing-";
 pub(super) struct Root(pub(super) PathBuf);
 
 impl Root {
-    pub(super) fn path(&self, entry: &Entry) -> PathBuf {
+    pub(super) fn entry_path(&self, entry: &Entry) -> PathBuf {
         let inner = inner_path(entry);
         if inner.as_os_str().is_empty() { self.0.clone() } else { self.0.join(inner) }
     }
 
-    pub(super) fn read(&self, layout: &Layout, piece: u32) -> Result<Vec<u8>, Error> {
+    pub(super) fn read_piece(&self, layout: &Layout, piece: u32) -> Result<Vec<u8>, Error> {
         let mut data = vec![0; layout.piece_length(piece)];
         let mut at = 0;
         for part in layout.parts(piece) {
-            let path = self.path(part.entry);
+            let path = self.entry_path(part.entry);
             let room = &mut data[at..at + part.length];
             let read = File::open(&path).and_then(|file| file.read_exact_at(room, part.offset));
             read.map_err(|error| match error.kind() {
@@ -44,9 +44,14 @@ impl Root {
         Ok(data)
     }
 
-    pub(super) fn write(&self, layout: &Layout, piece: u32, mut data: &[u8]) -> Result<(), Error> {
+    pub(super) fn write_piece(
+        &self,
+        layout: &Layout,
+        piece: u32,
+        mut data: &[u8],
+    ) -> Result<(), Error> {
         for part in layout.parts(piece) {
-            let path = self.path(part.entry);
+            let path = self.entry_path(part.entry);
             let bytes = &data[..part.length];
             self.require_size(part.entry)?;
             let file = File::options().write(true).open(&path);
@@ -59,7 +64,7 @@ impl Root {
 
     /// A file has its size from the start. After a cut, a write would fill it up with zeros.
     pub(super) fn require_size(&self, entry: &Entry) -> Result<(), Error> {
-        let path = self.path(entry);
+        let path = self.entry_path(entry);
         let size = path.metadata().map_err(|error| file_error("read", &path, error))?.len();
         if size == entry.size() { Ok(()) } else { Err(changed_file_error(&path, "")) }
     }
@@ -70,7 +75,7 @@ impl Root {
         layout: &Layout,
         work: &BlockingWork,
     ) -> Result<Vec<Digest>, Error> {
-        work.report.begin(Phase::Checking, 0, layout.size());
+        work.report.begin_phase(Phase::Checking, 0, layout.size());
         (0..layout.piece_count()).map(|piece| self.piece_digest(layout, piece, work)).collect()
     }
 
@@ -79,7 +84,7 @@ impl Root {
         manifest: &Manifest,
         work: &BlockingWork,
     ) -> Result<Option<u32>, Error> {
-        work.report.begin(Phase::Checking, 0, manifest.layout.size());
+        work.report.begin_phase(Phase::Checking, 0, manifest.layout.size());
         for (piece, wanted) in (0..).zip(&manifest.digests) {
             if self.piece_digest(&manifest.layout, piece, work)? != *wanted {
                 return Ok(Some(piece));
@@ -95,7 +100,7 @@ impl Root {
         work: &BlockingWork,
     ) -> Result<Digest, Error> {
         work.check_not_cancelled()?;
-        let data = self.read(layout, piece)?;
+        let data = self.read_piece(layout, piece)?;
         work.report.progress.lock().bytes += data.len() as u64;
         Ok(digest(&data))
     }
@@ -103,7 +108,7 @@ impl Root {
     /// Names the files of a piece that no longer matches its digest.
     pub(super) fn changed_piece_error(&self, layout: &Layout, piece: u32) -> Error {
         let mut parts = layout.parts(piece);
-        let path = self.path(parts.next().expect("a piece is not empty").entry);
+        let path = self.entry_path(parts.next().expect("a piece is not empty").entry);
         match parts.count() {
             0 => changed_file_error(&path, ""),
             more => changed_file_error(&path, &format!(", or one of the {more} files after it,")),
@@ -118,7 +123,7 @@ pub(super) fn inner_path(entry: &Entry) -> &Path {
 }
 
 /// Returns the start of the names of all that a fetch keeps beside `target`.
-pub(super) fn hidden_name(target: &Path) -> String {
+pub(super) fn hidden_name_prefix(target: &Path) -> String {
     format!(
         "{HIDDEN_PREFIX}{}",
         hex(&digest(target.file_name().unwrap_or_default().as_bytes())[..8])
@@ -166,10 +171,10 @@ pub(super) fn digest(bytes: &[u8]) -> Digest {
 pub(super) fn file_error(verb: &str, path: &Path, error: io::Error) -> Error {
     let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
     let error = Error::new(ErrorKind::Server, format!("cannot {verb} {path:?}")).with_source(error);
-    if is_full { error.with_hint(ROOM_HINT) } else { error }
+    if is_full { error.with_hint(DISK_FULL_HINT) } else { error }
 }
 
-pub(super) const ROOM_HINT: &str = "make room, and fetch again: the stored pieces are kept";
+pub(super) const DISK_FULL_HINT: &str = "make room, and fetch again: the stored pieces are kept";
 
 pub(super) fn changed_file_error(path: &Path, others: &str) -> Error {
     Error::new(ErrorKind::Aborted, format!("{path:?}{others} has changed"))

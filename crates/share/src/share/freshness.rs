@@ -18,7 +18,7 @@ const ATTEMPTS_MAX: u32 = 4;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
 
 /// Runs the `transfer`. Returns `true`, and warns, if the source says that the copy is outdated.
-pub(super) async fn ask_during(
+pub(super) async fn check_outdated_during(
     swarm: &Swarm,
     transfer: impl Future<Output = Result<(), Error>>,
 ) -> Result<bool, Error> {
@@ -29,7 +29,7 @@ pub(super) async fn ask_during(
     }
 
     let mut transfer = pin!(transfer);
-    let mut asking = pin!(ask_source(swarm));
+    let mut asking = pin!(ask_source_if_changed(swarm));
     let answer = tokio::select! {
         answer = &mut asking => transfer.await.map(|()| answer)?,
         ended = &mut transfer => {
@@ -48,7 +48,7 @@ pub(super) async fn ask_during(
     Ok(is_outdated)
 }
 
-async fn ask_source(swarm: &Swarm) -> Option<Frame> {
+async fn ask_source_if_changed(swarm: &Swarm) -> Option<Frame> {
     let contacts = swarm.share.contacts(&swarm.record).await.ok()?;
     let source = contacts.iter().rfind(|contact| contact.role == Role::Source)?;
     for _ in 0..ATTEMPTS_MAX {

@@ -32,7 +32,7 @@ const CONCURRENT_HANDSHAKES_MAX: usize = 256;
 /// The pause between two checks that this side is listed.
 const MEMBERSHIP_CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// The pause between two probes of a silent connection.
-const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// One side of a meeting. It starts with the first call of [`Self::next`], and ends when dropped.
 #[derive(Debug)]
@@ -111,7 +111,7 @@ async fn take_part(
     let (network, listener) = &match Network::bind(share).await {
         Ok(bound) => bound,
         // A share can have the fixed port. This side can still dial.
-        Err(_) => Network::bind(&address::with_free_port(share)?).await?,
+        Err(_) => Network::bind(&address::without_fixed_port(share)?).await?,
     };
 
     let secret: [u8; 32] = rand::random();
@@ -132,7 +132,7 @@ async fn take_part(
         never = stay_listed(listing, &own) => match never {},
         never = presence.run(listener) => match never {},
         never = accept_guests(links, arrivals), if own.is_host => match never {},
-        connection = find_host(network, &secret), if !own.is_host => Ok(connection),
+        connection = connect_to_any_host(network, &secret), if !own.is_host => Ok(connection),
     }
 }
 
@@ -166,7 +166,7 @@ async fn accept_guests(
     std::future::pending().await
 }
 
-async fn find_host(network: &Network, secret: &[u8; 32]) -> Connection {
+async fn connect_to_any_host(network: &Network, secret: &[u8; 32]) -> Connection {
     let hosts = || {
         network.listed(|payload| Participant::parse(payload).filter(|attendant| attendant.is_host))
     };
@@ -206,7 +206,7 @@ async fn connect_to_host(
 
 /// The probes break an idle connection to a dead machine, and keep a firewall's state alive.
 fn into_connection(link: Link) -> Connection {
-    let probes = TcpKeepalive::new().with_time(SILENCE_MAX).with_interval(PROBE_INTERVAL);
+    let probes = TcpKeepalive::new().with_time(SILENCE_MAX).with_interval(KEEPALIVE_INTERVAL);
     let _ = SockRef::from(link.stream.get_ref().0).set_tcp_keepalive(&probes);
     link.stream
 }

@@ -170,7 +170,7 @@ impl Share {
     #[compile_once]
     pub async fn delete(self) -> Result<(), Error> {
         self.client.kv().write(Write::delete(self.key()?)).await?;
-        self.client.kv().write(Write::delete(self.former_key())).await.map(drop)
+        self.client.kv().write(Write::delete(self.former_digests_key())).await.map(drop)
     }
 
     /// Makes `path` the content of this name, and serves it in the background. Fetches that have

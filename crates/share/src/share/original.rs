@@ -13,8 +13,8 @@ use tokio::sync::Mutex;
 use super::Share;
 use super::content::Content;
 use super::files::{BlockingWork, Root, file_error};
-use super::scan::{self, EXCLUDE_HINT, Stamp};
-use super::selection::{Selection, warn_of_outer_paths};
+use super::scan::{self, EXCLUDE_HINT, FileStamp};
+use super::selection::{Selection, warn_of_mistaken_patterns};
 
 pub(super) struct Original {
     pub(super) root: Root,
@@ -22,16 +22,20 @@ pub(super) struct Original {
     /// As the user has named it. A link in it can get another target.
     named: Root,
     selection: Selection,
-    stamps: Vec<Stamp>,
+    stamps: Vec<FileStamp>,
     /// When the last comparison began, and whether it has found a change.
     last_check: Mutex<(Instant, bool)>,
 }
 
 impl Original {
     /// Reads all files, and blocks.
-    pub(super) fn read(share: &Share, path: &Path, work: &BlockingWork) -> Result<Self, Error> {
+    pub(super) fn scan_and_hash(
+        share: &Share,
+        path: &Path,
+        work: &BlockingWork,
+    ) -> Result<Self, Error> {
         let selection = Selection::new(&share.excluded, share.follows_links)?;
-        warn_of_outer_paths(&share.excluded, path);
+        warn_of_mistaken_patterns(&share.excluded, path);
 
         let unreadable = |error| file_error("read", path, error);
         let root = Root(path.canonicalize().map_err(unreadable)?);
@@ -79,7 +83,7 @@ impl Original {
     }
 
     fn first_change(&self, work: &BlockingWork) -> Option<PathBuf> {
-        let listed = scan::list(&self.named, self.content.name(), &self.selection, work);
+        let listed = scan::list_entries(&self.named, self.content.name(), &self.selection, work);
         let Ok((layout, stamps, _)) = listed else { return Some(self.named.0.clone()) };
 
         let before = self.content.manifest.layout.entries();
@@ -93,7 +97,7 @@ impl Original {
         [before.get(same), now.get(same)]
             .into_iter()
             .flatten()
-            .map(|entry| self.named.path(entry))
+            .map(|entry| self.named.entry_path(entry))
             .min()
     }
 }

@@ -151,7 +151,7 @@ impl Drop for Peer {
 }
 
 impl SharedProgress {
-    pub(super) fn begin(&self, phase: Phase, bytes: u64, total: u64) {
+    pub(super) fn begin_phase(&self, phase: Phase, bytes: u64, total: u64) {
         let mut progress = self.progress.lock();
         (progress.phase, progress.bytes, progress.total) = (phase, bytes, total);
     }

@@ -10,7 +10,7 @@ use althing_swarm::{Entry, Kind};
 
 use super::acl::Acls;
 use super::content::Content;
-use super::disk::{is_of_other_user, set_mode};
+use super::disk::{is_untrusted_entry, set_mode};
 use super::files::{Root, file_error, inner_path};
 use super::receipt::Receipt;
 
@@ -28,8 +28,8 @@ pub(super) fn inherit_restrictions(
     let has_former = target.0.exists();
     for (entry, source_mode) in content.files_and_folders() {
         let mut allowed = source_mode;
-        let path = staged.path(entry);
-        let former_path = target.path(entry);
+        let path = staged.entry_path(entry);
+        let former_path = target.entry_path(entry);
         let unkept = |error| file_error("keep the permissions of", &former_path, error);
 
         match former_path.symlink_metadata().ok().filter(|former| !former.is_symlink()) {
@@ -37,19 +37,20 @@ pub(super) fn inherit_restrictions(
                 // A file that becomes a program may be run by those who could read it.
                 let runnable =
                     if former.mode() & 0o100 == 0 { (former.mode() & 0o044) >> 2 } else { 0 };
-                allowed &=
-                    !(former_mode(receipt, entry) & !(former.mode() | runnable) & GROUP_AND_OTHERS);
-                if !is_of_other_user(&target.0) && !is_of_other_user(&former_path) {
+                allowed &= !(received_mode_or_all(receipt, entry)
+                    & !(former.mode() | runnable)
+                    & GROUP_AND_OTHERS);
+                if !is_untrusted_entry(&target.0) && !is_untrusted_entry(&former_path) {
                     // While the source keeps its mode, the receiver's choice of one stands.
                     let is_kept = received_mode(receipt, entry) == Some(source_mode)
                         && former.is_dir() == (entry.kind == Kind::Folder);
-                    let kept_mode = is_kept.then(|| former.mode() | needed_bits(entry));
-                    let taken = take_from_former(&path, &former_path, &former, kept_mode);
+                    let kept_mode = is_kept.then(|| former.mode() | required_owner_bits(entry));
+                    let taken = copy_owner_and_acls(&path, &former_path, &former, kept_mode);
                     allowed = kept_mode.unwrap_or(allowed) & taken.map_err(unkept)?;
                 }
             }
             None if has_former && path != staged.0 => {
-                allowed &= take_from_folder(&path).map_err(unkept)?;
+                allowed &= inherit_folder_permissions(&path).map_err(unkept)?;
             }
             None => {}
         }
@@ -65,18 +66,20 @@ pub(super) fn apply_source_restrictions(
     receipt: Option<&Receipt>,
 ) -> Result<(), Error> {
     content.files_and_folders().try_for_each(|(entry, mode)| {
-        restrict_mode(&copy.path(entry), entry, mode | !former_mode(receipt, entry))
+        restrict_mode(&copy.entry_path(entry), entry, mode | !received_mode_or_all(receipt, entry))
     })
 }
 
 /// Returns whether the copy gives other users any access that the source does not.
-pub(super) fn is_wider(copy: &Root, content: &Content) -> bool {
+pub(super) fn is_more_permissive(copy: &Root, content: &Content) -> bool {
     content.files_and_folders().any(|(entry, mode)| {
-        copy.path(entry).metadata().is_ok_and(|found| found.mode() & !mode & GROUP_AND_OTHERS != 0)
+        copy.entry_path(entry)
+            .metadata()
+            .is_ok_and(|found| found.mode() & !mode & GROUP_AND_OTHERS != 0)
     })
 }
 
-fn former_mode(receipt: Option<&Receipt>, entry: &Entry) -> u32 {
+fn received_mode_or_all(receipt: Option<&Receipt>, entry: &Entry) -> u32 {
     received_mode(receipt, entry).unwrap_or(0o777)
 }
 
@@ -85,7 +88,7 @@ fn received_mode(receipt: Option<&Receipt>, entry: &Entry) -> Option<u32> {
 }
 
 /// Gives `path` the owner, group and ACLs of what it replaces. Returns the bits that it may have.
-fn take_from_former(
+fn copy_owner_and_acls(
     path: &Path,
     former_path: &Path,
     former: &Metadata,
@@ -97,21 +100,21 @@ fn take_from_former(
     if created.uid() != former.uid() {
         let _ = chown(path, Some(former.uid()), None);
     }
-    take_group(path, former, kept_mode.unwrap_or_else(|| created.mode()))
+    set_group_and_mode(path, former, kept_mode.unwrap_or_else(|| created.mode()))
 }
 
 /// Gives a new `path` what its folder passes on. Returns the bits that it may have.
-fn take_from_folder(path: &Path) -> io::Result<u32> {
+fn inherit_folder_permissions(path: &Path) -> io::Result<u32> {
     let folder_path = path.parent().expect("it is within the copy");
     let folder = folder_path.metadata()?;
     let created = path.metadata()?;
-    Acls::of_child(folder_path)?.apply(path)?;
+    Acls::inherited_from(folder_path)?.apply(path)?;
     let mode = created.mode() & path.metadata()?.mode();
-    if folder.mode() & SETGID_BIT == 0 { Ok(mode) } else { take_group(path, &folder, mode) }
+    if folder.mode() & SETGID_BIT == 0 { Ok(mode) } else { set_group_and_mode(path, &folder, mode) }
 }
 
 /// Gives `path` this `mode`, with the group of `model`. Returns the bits that it may have.
-fn take_group(path: &Path, model: &Metadata, mode: u32) -> io::Result<u32> {
+fn set_group_and_mode(path: &Path, model: &Metadata, mode: u32) -> io::Result<u32> {
     let found = path.metadata()?;
     let has_group = found.gid() == model.gid() || chown(path, None, Some(model.gid())).is_ok();
 
@@ -122,7 +125,7 @@ fn take_group(path: &Path, model: &Metadata, mode: u32) -> io::Result<u32> {
     };
     let mode = (mode & 0o777) | special;
     if found.mode() & 0o7777 != mode {
-        // `restrict` fails if this leaves it open.
+        // `restrict_mode` fails if this leaves it open.
         let _ = set_mode(path, mode);
     }
 
@@ -132,13 +135,13 @@ fn take_group(path: &Path, model: &Metadata, mode: u32) -> io::Result<u32> {
 }
 
 /// The owner can always read a file, to serve it, and change a folder, to replace it.
-fn needed_bits(entry: &Entry) -> u32 {
+fn required_owner_bits(entry: &Entry) -> u32 {
     if entry.kind == Kind::Folder { 0o700 } else { 0o400 }
 }
 
 fn restrict_mode(path: &Path, entry: &Entry, allowed: u32) -> Result<(), Error> {
     let mode = path.metadata().map_err(|error| file_error("read", path, error))?.mode();
-    let surplus = mode & 0o777 & !(allowed | needed_bits(entry));
+    let surplus = mode & 0o777 & !(allowed | required_owner_bits(entry));
     if surplus == 0 {
         return Ok(());
     }

@@ -21,7 +21,7 @@ use super::link::{Link, unexpected_message};
 use super::network::Network;
 use super::serve::ConnectionEnd;
 use super::swarm::{Swarm, now};
-use super::tracker::{Contact, Record, hex, parse_digest};
+use super::tracker::{Contact, ShareRecord, hex, parse_digest};
 
 /// The pause while there is no peer to ask.
 const NO_PEER_PAUSE: Duration = Duration::from_millis(50);
@@ -38,7 +38,7 @@ pub(super) async fn wait_for_manifest(
     share: &Share,
     network: &Network,
     listener: &TcpListener,
-) -> Result<(Record, Content), Error> {
+) -> Result<(ShareRecord, Content), Error> {
     let wanted = share.digest.as_deref().map(parse_digest).transpose()?;
     let activity = LastProgress::new();
     loop {
@@ -56,8 +56,8 @@ pub(super) async fn wait_for_manifest(
             }
         } else if activity.has_timed_out(share) {
             return Err(match current {
-                Some(record) => other_version(share, &record),
-                None => activity.error(format!("there is no share `{}`", share.name)),
+                Some(record) => other_version_error(share, &record),
+                None => activity.timeout_error(format!("there is no share `{}`", share.name)),
             });
         }
         sleep(SEARCH_PAUSE).await;
@@ -68,7 +68,7 @@ pub(super) async fn wait_for_manifest(
 async fn search_manifest(
     share: &Share,
     network: &Network,
-    record: &Record,
+    record: &ShareRecord,
     activity: &LastProgress,
 ) -> Result<Option<Content>, Error> {
     loop {
@@ -82,7 +82,9 @@ async fn search_manifest(
         }
 
         if activity.has_timed_out(share) {
-            return Err(activity.error(format!("no peer serves the share `{}`", share.name)));
+            return Err(
+                activity.timeout_error(format!("no peer serves the share `{}`", share.name))
+            );
         }
         sleep(SEARCH_PAUSE).await;
         if share.read_record().await?.is_none_or(|current| current.secret != record.secret) {
@@ -94,7 +96,7 @@ async fn search_manifest(
 async fn ask_manifest(
     network: &Network,
     contact: &Contact,
-    record: &Record,
+    record: &ShareRecord,
 ) -> io::Result<Vec<u8>> {
     let mut link = network.connect(&contact.address, contact.fingerprint, &record.secret).await?;
     link.send(&Message::AskManifest).await?;
@@ -102,7 +104,7 @@ async fn ask_manifest(
     if digest(&encoded) == record.digest { Ok(encoded) } else { Err(unexpected_message()) }
 }
 
-fn other_version(share: &Share, record: &Record) -> Error {
+fn other_version_error(share: &Share, record: &ShareRecord) -> Error {
     let message = format!("the share `{}` has another digest: {}", share.name, hex(&record.digest));
     Error::new(ErrorKind::Unreachable, message)
         .with_hint("share the version that you want, and fetch again")
@@ -138,7 +140,7 @@ pub(super) async fn pull_all_pieces(swarm: &Arc<Swarm>) -> Result<(), Error> {
             let part =
                 swarm.content.manifest.layout.parts(piece).next().expect("a piece is not empty");
             let path = String::from_utf8_lossy(&part.entry.path);
-            return Err(activity.error(format!("no peer sends the rest of {path:?}")));
+            return Err(activity.timeout_error(format!("no peer sends the rest of {path:?}")));
         }
     }
 }
@@ -232,10 +234,10 @@ async fn pull_piece(
 /// Returns `false`, and writes nothing, if `data` is not that piece.
 fn verify_and_store_piece(swarm: &Swarm, piece: u32, data: &[u8]) -> Result<bool, Error> {
     let layout = &swarm.content.manifest.layout;
-    if !swarm.content.has_piece(piece, data) {
+    if !swarm.content.matches_piece(piece, data) {
         return Ok(false);
     }
-    swarm.with_root(|root| root.write(layout, piece, data))?;
+    swarm.with_root(|root| root.write_piece(layout, piece, data))?;
 
     let mut state = swarm.state.lock();
     let mut progress = swarm.report.progress.lock();
@@ -268,7 +270,7 @@ impl LastProgress {
         clock::since(self.0.lock().0) >= share.wait
     }
 
-    fn error(&self, message: String) -> Error {
+    fn timeout_error(&self, message: String) -> Error {
         let error = Error::new(ErrorKind::Unreachable, message);
         match self.0.lock().1.clone() {
             None => error.with_hint("check the name, start `althing share`, and fetch again"),

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_swarm::{Digest, Layout, Manifest};
 
-use super::disk::is_of_other_user;
-use super::files::hidden_name;
+use super::disk::is_untrusted_entry;
+use super::files::hidden_name_prefix;
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -30,11 +30,11 @@ pub(super) struct Receipt {
 impl Receipt {
     /// A damaged receipt counts as none, which permits less.
     pub(super) fn read(target: &Path) -> Option<Self> {
-        let path = path_for(target);
+        let path = receipt_path(target);
         let found = path.symlink_metadata().ok()?;
         if !found.is_file()
             || found.len() > 4 * Manifest::BYTES_MAX as u64
-            || is_of_other_user(&path)
+            || is_untrusted_entry(&path)
         {
             return None;
         }
@@ -47,7 +47,7 @@ impl Receipt {
         let mut bytes = vec![FORMAT_VERSION];
         self.encode(&mut Writer(&mut bytes));
 
-        let path = path_for(target);
+        let path = receipt_path(target);
         let partial = path.with_extension(format!("new-{:08x}", rand::random::<u32>()));
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&partial)?;
 
@@ -81,6 +81,6 @@ impl Receipt {
     }
 }
 
-fn path_for(target: &Path) -> PathBuf {
-    target.with_file_name(format!("{}.receipt", hidden_name(target)))
+fn receipt_path(target: &Path) -> PathBuf {
+    target.with_file_name(format!("{}.receipt", hidden_name_prefix(target)))
 }

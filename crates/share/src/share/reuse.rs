@@ -42,12 +42,12 @@ pub(super) fn copy_matching_pieces(
     }
 
     let older = OlderFiles::list(similar, work);
-    work.report.begin(Phase::Checking, 0, layout.size());
+    work.report.begin_phase(Phase::Checking, 0, layout.size());
     for piece in missing {
         work.check_not_cancelled()?;
-        let mut guesses = older.candidate_offsets(layout, piece);
+        let mut guesses = older.read_piece_candidates(layout, piece);
         if let Some(data) = guesses.find(|data| digest(data) == digests[piece as usize]) {
-            root.write(layout, piece, &data)?;
+            root.write_piece(layout, piece, &data)?;
             stored.push(piece);
         }
         work.report.progress.lock().bytes += layout.piece_length(piece) as u64;
@@ -78,7 +78,7 @@ impl OlderFiles {
     }
 
     /// Bytes before an edit keep their distance to the file's start, and those after it to its end.
-    fn candidate_offsets(&self, layout: &Layout, piece: u32) -> impl Iterator<Item = Vec<u8>> {
+    fn read_piece_candidates(&self, layout: &Layout, piece: u32) -> impl Iterator<Item = Vec<u8>> {
         let places = |from_end| {
             layout.parts(piece).map(|part| self.locate(&part, from_end)).collect::<Option<Vec<_>>>()
         };
@@ -100,7 +100,7 @@ impl OlderFiles {
     /// Returns the file, offset and length where `part` may be.
     fn locate(&self, part: &Part<'_>, from_end: bool) -> Option<(&Path, u64, usize)> {
         let size = part.entry.size();
-        let same = self.sizes.get_key_value(&self.root.path(part.entry));
+        let same = self.sizes.get_key_value(&self.root.entry_path(part.entry));
         let (path, older_size) = same.or_else(|| self.by_size.get(&size).zip(Some(&size)))?;
         let offset =
             if from_end { older_size.checked_sub(size - part.offset)? } else { part.offset };

@@ -15,7 +15,7 @@ use super::selection::Selection;
 pub(super) const EXCLUDE_HINT: &str = "leave it out with --exclude";
 
 /// The inode, time and size of a file. A write to the file changes at least one of them.
-pub(super) type Stamp = (u64, i64, i64, u64);
+pub(super) type FileStamp = (u64, i64, i64, u64);
 
 /// Fails if a file changes meanwhile, because its pieces would mix two versions.
 pub(super) fn scan_content(
@@ -23,13 +23,13 @@ pub(super) fn scan_content(
     name: &[u8],
     selection: &Selection,
     work: &BlockingWork,
-) -> Result<(Content, Vec<Stamp>), Error> {
-    let (layout, stamps, modes) = list(root, name, selection, work)?;
+) -> Result<(Content, Vec<FileStamp>), Error> {
+    let (layout, stamps, modes) = list_entries(root, name, selection, work)?;
     let digests = root.piece_digests(&layout, work)?;
 
     for (entry, before) in layout.entries().iter().zip(&stamps) {
-        let path = root.path(entry);
-        let is_same = || fs::metadata(&path).is_ok_and(|metadata| stamp(&metadata) == *before);
+        let path = root.entry_path(entry);
+        let is_same = || fs::metadata(&path).is_ok_and(|metadata| file_stamp(&metadata) == *before);
         if matches!(entry.kind, Kind::File { .. }) && !is_same() {
             return Err(changed_file_error(&path, ""));
         }
@@ -44,7 +44,7 @@ pub(super) fn first_difference(
     work: &BlockingWork,
 ) -> Result<Option<PathBuf>, Error> {
     let wanted = manifest.layout.entries();
-    let layout = match list(root, &wanted[0].path, &Selection::default(), work) {
+    let layout = match list_entries(root, &wanted[0].path, &Selection::default(), work) {
         Err(error) if error.kind() == ErrorKind::Input || !root.0.exists() => {
             return Ok(Some(root.0.clone()));
         }
@@ -60,21 +60,21 @@ pub(super) fn first_difference(
         .count();
 
     let others = [found.get(same), wanted.get(same)].into_iter().flatten();
-    if let Some(path) = others.map(|entry| root.path(entry)).min() {
+    if let Some(path) = others.map(|entry| root.entry_path(entry)).min() {
         return Ok(Some(path));
     }
 
     let piece = root.first_wrong_piece(manifest, work)?;
-    Ok(piece.and_then(|piece| layout.parts(piece).next()).map(|part| root.path(part.entry)))
+    Ok(piece.and_then(|piece| layout.parts(piece).next()).map(|part| root.entry_path(part.entry)))
 }
 
 /// Follows `root` if it is a link, and others only if the `selection` says so.
-pub(super) fn list(
+pub(super) fn list_entries(
     root: &Root,
     name: &[u8],
     selection: &Selection,
     work: &BlockingWork,
-) -> Result<(Layout, Vec<Stamp>, Modes), Error> {
+) -> Result<(Layout, Vec<FileStamp>, Modes), Error> {
     let mut modes = Vec::new();
     let mut entries = Vec::new();
     let mut stamps = Vec::new();
@@ -84,9 +84,9 @@ pub(super) fn list(
     while let Some(path) = unread.pop().filter(|_| entries.len() <= Layout::ENTRIES_MAX) {
         work.check_not_cancelled()?;
         let mut entry = Entry { path, kind: Kind::Folder, is_private: false };
-        let path = root.path(&entry);
+        let path = root.entry_path(&entry);
         let inner = inner_path(&entry);
-        if selection.matches(inner, || path.is_dir()) {
+        if selection.matches_exclude_pattern(inner, || path.is_dir()) {
             continue;
         }
 
@@ -125,7 +125,7 @@ pub(super) fn list(
         }
 
         entries.push(entry);
-        stamps.push(stamp(&metadata));
+        stamps.push(file_stamp(&metadata));
     }
 
     let layout = Layout::new(entries).map_err(|invalid| {
@@ -147,6 +147,6 @@ fn special_file_error(path: &Path) -> Error {
         .with_hint("a share has only files, folders and links; leave it out with --exclude")
 }
 
-fn stamp(metadata: &Metadata) -> Stamp {
+fn file_stamp(metadata: &Metadata) -> FileStamp {
     (metadata.ino(), metadata.mtime(), metadata.mtime_nsec(), metadata.len())
 }

@@ -48,18 +48,24 @@ impl Selection {
 
     /// Returns whether the path `inner` of the shared folder is left out, alone or with a folder.
     pub fn excludes(&self, inner: &Path, is_folder: bool) -> bool {
-        inner.ancestors().any(|path| self.matches(path, || is_folder || path != inner))
+        inner
+            .ancestors()
+            .any(|path| self.matches_exclude_pattern(path, || is_folder || path != inner))
     }
 
     /// Like [`Self::excludes`], for a path whose folder is in the share.
-    pub(super) fn matches(&self, inner: &Path, is_folder: impl FnOnce() -> bool) -> bool {
+    pub(super) fn matches_exclude_pattern(
+        &self,
+        inner: &Path,
+        is_folder: impl FnOnce() -> bool,
+    ) -> bool {
         let patterns = self.excluded.as_ref().filter(|_| !inner.as_os_str().is_empty());
         patterns.is_some_and(|patterns| patterns.matched(inner, is_folder()).is_ignore())
     }
 }
 
 /// Warns of patterns that start with the shared `path`, as a shell completes them. It blocks.
-pub(super) fn warn_of_outer_paths(patterns: &[String], path: &Path) {
+pub(super) fn warn_of_mistaken_patterns(patterns: &[String], path: &Path) {
     let path = path.strip_prefix(".").unwrap_or(path);
     let absolute = std::path::absolute(Path::new(".").join(path)).unwrap_or_default();
 

@@ -29,7 +29,10 @@ pub(super) enum ConnectionEnd {
 }
 
 /// Returns when a file of this peer is damaged.
-pub(super) async fn accept(swarm: &Arc<Swarm>, mut links: mpsc::Receiver<Link>) -> Error {
+pub(super) async fn serve_connections(
+    swarm: &Arc<Swarm>,
+    mut links: mpsc::Receiver<Link>,
+) -> Error {
     let mut connections = JoinSet::new();
     let buffers = Arc::new(Semaphore::new(BUFFERED_PIECES_MAX));
     loop {
@@ -74,14 +77,14 @@ async fn answer_once(
         (Frame::Transfer(Message::AskManifest), _) => {
             link.send_data(&swarm.content.encoded).await?;
             // Not every receiver asks, and the source must warn all the same.
-            has_changed(swarm).await;
+            has_source_changed(swarm).await;
             Ok(())
         }
         (Frame::AskChanged, _) => {
-            Ok(link.send_frame(&Frame::Changed(has_changed(swarm).await)).await?)
+            Ok(link.send_frame(&Frame::Changed(has_source_changed(swarm).await)).await?)
         }
         (Frame::Transfer(Message::Want(known)), _) => {
-            let Ok(piece) = timeout(OFFER_WAIT, choose_piece(swarm, &known)).await else {
+            let Ok(piece) = timeout(OFFER_WAIT, wait_for_piece_offer(swarm, &known)).await else {
                 return Ok(link.send(&Message::Nothing).await?);
             };
             let is_sent = offer_piece(swarm, link, buffers, piece).await;
@@ -93,7 +96,7 @@ async fn answer_once(
         }
         // The receiver checks every piece, so this peer need not until then.
         (Frame::Transfer(Message::Damaged), Some(piece)) => {
-            if swarm.content.has_piece(piece, &read(swarm, piece).await?) {
+            if swarm.content.matches_piece(piece, &read_piece(swarm, piece).await?) {
                 return Err(unexpected_message().into());
             }
             Err(swarm
@@ -104,12 +107,12 @@ async fn answer_once(
     }
 }
 
-async fn has_changed(swarm: &Swarm) -> bool {
+async fn has_source_changed(swarm: &Swarm) -> bool {
     let Some(original) = &swarm.original else { return false };
     original.has_changed().await
 }
 
-async fn choose_piece(swarm: &Swarm, known: &PieceSet) -> u32 {
+async fn wait_for_piece_offer(swarm: &Swarm, known: &PieceSet) -> u32 {
     loop {
         let stored = swarm.stored.notified();
         let offer = swarm.state.lock().pieces.offer(known);
@@ -135,15 +138,16 @@ async fn offer_piece(
     }
 
     let _buffer = buffers.acquire().await;
-    let data = read(swarm, piece).await?;
+    let data = read_piece(swarm, piece).await?;
     link.send_data(&data).await?;
     swarm.report.progress.lock().sent += data.len() as u64;
     Ok(true)
 }
 
-async fn read(swarm: &Arc<Swarm>, piece: u32) -> Result<Vec<u8>, Error> {
+async fn read_piece(swarm: &Arc<Swarm>, piece: u32) -> Result<Vec<u8>, Error> {
     let swarm = swarm.clone();
-    blocking(move || swarm.with_root(|root| root.read(&swarm.content.manifest.layout, piece))).await
+    blocking(move || swarm.with_root(|root| root.read_piece(&swarm.content.manifest.layout, piece)))
+        .await
 }
 
 impl From<io::Error> for ConnectionEnd {

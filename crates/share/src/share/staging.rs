@@ -24,12 +24,14 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
 use super::content::Content;
-use super::disk::{HEARTBEAT_FILE, Heartbeat, discard, lock_scope, remove};
-use super::files::{BlockingWork, ROOM_HINT, Root, changed_file_error, file_error, hidden_name};
+use super::disk::{HEARTBEAT_FILE, Heartbeat, discard, force_remove, lock_scope};
+use super::files::{
+    BlockingWork, DISK_FULL_HINT, Root, changed_file_error, file_error, hidden_name_prefix,
+};
 use super::reuse;
 
 /// Above this number of entries, one sync of the file system is faster than one for each.
-const SINGLE_SYNCS_MAX: usize = 100;
+const PER_ENTRY_SYNCS_MAX: usize = 100;
 /// A fetch of another machine counts as stopped after this time without a heartbeat.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How a file system says that it has only the plain rename.
@@ -55,7 +57,7 @@ impl Staging {
 
         fs::create_dir_all(parent).map_err(unwritable)?;
         let scope = lock_scope(&parent.join(".")).map_err(unwritable)?;
-        let folder = parent.join(hidden_name(target) + &scope);
+        let folder = parent.join(hidden_name_prefix(target) + &scope);
         DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(unwritable)?;
 
         // A fetch that ends removes the folder, also between these steps.
@@ -101,7 +103,7 @@ impl Staging {
         let mark = self.folder.join("digest");
         let parent = self.folder.with_file_name(".");
         let stopped =
-            self.heartbeat.abandoned(&parent, &hidden_name(&self.target), HEARTBEAT_TIMEOUT);
+            self.heartbeat.abandoned(&parent, &hidden_name_prefix(&self.target), HEARTBEAT_TIMEOUT);
 
         let is_same = [&self.folder]
             .into_iter()
@@ -126,12 +128,12 @@ impl Staging {
         };
 
         let stored_bytes: usize = stored.iter().map(|piece| layout.piece_length(*piece)).sum();
-        self.require_room(layout.size() - stored_bytes as u64)?;
+        self.require_disk_space(layout.size() - stored_bytes as u64)?;
 
         for (entry, mode) in content.entries() {
             work.check_not_cancelled()?;
-            let path = self.root().path(entry);
-            match create(entry, mode, &path) {
+            let path = self.root().entry_path(entry);
+            match create_entry(entry, mode, &path) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists && found.is_some() => {}
                 created => created.map_err(|error| file_error("create", &path, error))?,
             }
@@ -154,7 +156,7 @@ impl Staging {
         }
 
         layout.entries().iter().try_for_each(|entry| {
-            let path = root.path(entry);
+            let path = root.entry_path(entry);
             let is_intact = path.symlink_metadata().is_ok_and(|found| match &entry.kind {
                 Kind::Folder => found.is_dir(),
                 Kind::File { size, .. } => found.is_file() && found.len() == *size,
@@ -168,34 +170,34 @@ impl Staging {
 
     /// Makes the content durable.
     pub(super) fn sync(&self, content: &Content) -> Result<(), Error> {
-        if content.manifest.layout.entries().len() > SINGLE_SYNCS_MAX
+        if content.manifest.layout.entries().len() > PER_ENTRY_SYNCS_MAX
             && let Some(synced) = althing_os::disk::sync_file_system(&self.lock)
         {
             return synced.map_err(|error| file_error("write", &self.folder, error));
         }
-        content.files_and_folders().try_for_each(|(entry, _)| sync(&self.root().path(entry)))
+        content.files_and_folders().try_for_each(|(entry, _)| sync(&self.root().entry_path(entry)))
     }
 
     /// Moves the content into its place. Unless it `replaces`, it fails if that place is taken.
     pub(super) fn move_into_place(&self, replaces: bool) -> Result<(), Error> {
         let moved = match (replaces, self.content.is_dir()) {
-            (true, is_folder) if is_folder || self.target.is_dir() => self.exchange(),
+            (true, is_folder) if is_folder || self.target.is_dir() => self.swap_with_target(),
             // A folder is renamed over nothing but an empty one.
             (true, _) | (false, true) => fs::rename(&self.content, &self.target),
-            (false, false) => self.add_file(),
+            (false, false) => self.move_without_replacing(),
         };
         moved.map_err(|error| file_error("replace", &self.target, error))
     }
 
     /// Makes the rename durable, and removes what it has replaced.
-    pub(super) fn close(self) -> Result<(), Error> {
+    pub(super) fn sync_and_remove(self) -> Result<(), Error> {
         sync(&self.folder.with_file_name("."))?;
         drop(self.heartbeat);
         discard(&self.folder);
         Ok(())
     }
 
-    fn add_file(&self) -> io::Result<()> {
+    fn move_without_replacing(&self) -> io::Result<()> {
         let _ = fs::remove_dir(&self.target);
         match renameat_with(CWD, &self.content, CWD, &self.target, RenameFlags::NOREPLACE) {
             Err(error) if RENAME_FLAGS_UNSUPPORTED.contains(&error) => {}
@@ -207,7 +209,7 @@ impl Staging {
         }
     }
 
-    fn exchange(&self) -> io::Result<()> {
+    fn swap_with_target(&self) -> io::Result<()> {
         // From here on, a crash can leave the former copy under the name of the content.
         let _ = fs::remove_file(self.folder.join("digest"));
         match renameat_with(CWD, &self.content, CWD, &self.target, RenameFlags::EXCHANGE) {
@@ -218,7 +220,9 @@ impl Staging {
         let former = self.folder.join(format!("former-{:08x}", rand::random::<u32>()));
         match fs::rename(&self.target, &former) {
             // A folder of a container's image can be removed, but not moved.
-            Err(error) if error.kind() == io::ErrorKind::CrossesDevices => remove(&self.target)?,
+            Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+                force_remove(&self.target)?
+            }
             moved => moved?,
         }
         fs::rename(&self.content, &self.target)
@@ -245,13 +249,13 @@ impl Staging {
         for child in fs::read_dir(&self.folder)? {
             let child = child?;
             if child.file_name() != HEARTBEAT_FILE {
-                remove(&child.path())?;
+                force_remove(&child.path())?;
             }
         }
         Ok(())
     }
 
-    fn require_room(&self, bytes: u64) -> Result<(), Error> {
+    fn require_disk_space(&self, bytes: u64) -> Result<(), Error> {
         // Some file systems report no size.
         let found = rustix::fs::fstatvfs(&self.lock).ok().filter(|disk| disk.f_blocks > 0);
         let Some(free) = found.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)) else {
@@ -262,12 +266,12 @@ impl Staging {
         }
         let message =
             format!("{:?} needs {bytes} more bytes, and its disk has {free}", self.target);
-        Err(Error::new(ErrorKind::Server, message).with_hint(ROOM_HINT))
+        Err(Error::new(ErrorKind::Server, message).with_hint(DISK_FULL_HINT))
     }
 }
 
 /// Fails if the path exists, as on a file system that takes `A` for `a`.
-fn create(entry: &Entry, mode: u32, path: &Path) -> io::Result<()> {
+fn create_entry(entry: &Entry, mode: u32, path: &Path) -> io::Result<()> {
     match &entry.kind {
         Kind::Folder => DirBuilder::new().mode(mode | 0o700).create(path),
         Kind::Link(target) => symlink(OsStr::from_bytes(target), path),

@@ -113,7 +113,7 @@ impl Sender {
             (0..self.content.manifest.layout.piece_count()).filter(|piece| !known.contains(*piece))
         {
             let sender = self.clone();
-            match blocking(move || sender.read(piece)).await {
+            match blocking(move || sender.read_verified_piece(piece)).await {
                 Ok(data) => {
                     link.send(&Message::Offer(piece)).await?;
                     link.send_data(&data).await?;
@@ -131,10 +131,10 @@ impl Sender {
         Ok(())
     }
 
-    fn read(&self, piece: u32) -> Result<Vec<u8>, Error> {
+    fn read_verified_piece(&self, piece: u32) -> Result<Vec<u8>, Error> {
         let layout = &self.content.manifest.layout;
-        let data = self.root.read(layout, piece)?;
-        if self.content.has_piece(piece, &data) {
+        let data = self.root.read_piece(layout, piece)?;
+        if self.content.matches_piece(piece, &data) {
             Ok(data)
         } else {
             Err(self.root.changed_piece_error(layout, piece))
@@ -206,7 +206,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Receiver<S> {
                 staging.verify(&content, work)?;
                 staging.sync(&content)?;
                 staging.move_into_place(replaces)?;
-                staging.close()
+                staging.sync_and_remove()
             };
             BlockingWork::run(&Arc::default(), finish).await?;
         }
@@ -229,8 +229,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Receiver<S> {
 
         let data = self.0.receive_data(content.manifest.layout.piece_length(piece), || {}).await?;
         blocking(move || {
-            if content.has_piece(piece, &data) {
-                Ok(root.write(&content.manifest.layout, piece, &data)?)
+            if content.matches_piece(piece, &data) {
+                Ok(root.write_piece(&content.manifest.layout, piece, &data)?)
             } else {
                 Err(unexpected_message().into())
             }

@@ -23,13 +23,13 @@ use super::original::Original;
 use super::peer::{Complete, Phase, SharedProgress};
 use super::staging::Staging;
 use super::stream::Sender;
-use super::tracker::{Contact, Record, Role, hex};
+use super::tracker::{Contact, Role, ShareRecord, hex};
 use super::{Share, freshness, pull, serve};
 
 /// One peer that knows its manifest.
 pub(super) struct Swarm {
     pub(super) share: Share,
-    pub(super) record: Record,
+    pub(super) record: ShareRecord,
     pub(super) content: Arc<Content>,
     /// Only a source has it, unless its name stands for one version anyway.
     pub(super) original: Option<Arc<Original>>,
@@ -53,7 +53,7 @@ pub(super) struct State {
 
 /// What a peer has when it starts.
 struct InitialContent {
-    record: Record,
+    record: ShareRecord,
     content: Arc<Content>,
     root: Root,
     stored: Vec<u32>,
@@ -67,11 +67,12 @@ pub(super) async fn serve(
 ) -> Result<Infallible, Error> {
     share.key()?;
     let (network, listener) = Network::bind(&share).await?;
-    report.begin(Phase::Checking, 0, 0);
+    report.begin_phase(Phase::Checking, 0, 0);
 
     let settings = share.clone();
     let original =
-        BlockingWork::run(&report, move |work| Original::read(&settings, &path, work)).await?;
+        BlockingWork::run(&report, move |work| Original::scan_and_hash(&settings, &path, work))
+            .await?;
     let content = original.content.clone();
     let root = original.root.clone();
     let digest = digest(&content.encoded);
@@ -108,9 +109,9 @@ pub(super) async fn fetch(
     let settings = share.clone();
     let similar = share.similar.clone();
     let prepare = move |work: &BlockingWork| {
-        work.report.begin(Phase::Checking, 0, content.manifest.layout.size());
+        work.report.begin_phase(Phase::Checking, 0, content.manifest.layout.size());
         let destination = Destination::new(settings, &folder, content.clone(), record, former)?;
-        if destination.has_content(work)? {
+        if destination.adopt_if_in_place(work)? {
             let stored = (0..content.manifest.layout.piece_count()).collect();
             let root = Root(destination.path);
             return Ok((
@@ -146,7 +147,7 @@ impl Swarm {
         let mut pieces = Pieces::new(layout.piece_count(), own.id());
         stored.iter().for_each(|piece| pieces.store(*piece));
         let bytes = stored.iter().map(|piece| layout.piece_length(*piece) as u64).sum();
-        report.begin(Phase::Fetching, bytes, layout.size());
+        report.begin_phase(Phase::Fetching, bytes, layout.size());
 
         let neighbours = Neighbours::new(own.id(), now());
         let state = Mutex::new(State { own, pieces, neighbours, contacts: BTreeMap::new() });
@@ -187,7 +188,7 @@ impl Swarm {
                 let swarm = self.clone();
                 // The last check has a report of its own, so that the progress does not go back.
                 BlockingWork::run(&Arc::default(), move |work| {
-                    swarm.finish(staging, &destination, work)
+                    swarm.verify_and_install(staging, &destination, work)
                 })
                 .await?;
             }
@@ -195,22 +196,22 @@ impl Swarm {
         };
 
         let complete = async {
-            let is_outdated =
-                own.role != Role::Source && freshness::ask_during(&self, transfer).await?;
+            let is_outdated = own.role != Role::Source
+                && freshness::check_outdated_during(&self, transfer).await?;
             self.report_complete(is_outdated);
             std::future::pending().await
         };
 
         tokio::select! {
             result = complete => result,
-            error = serve::accept(&self, links) => Err(error),
+            error = serve::serve_connections(&self, links) => Err(error),
             never = presence.run(&listener) => match never {},
             never = self.follow_contacts() => match never {},
             never = self.stay_listed(listing) => match never {},
         }
     }
 
-    fn finish(
+    fn verify_and_install(
         &self,
         staging: Staging,
         destination: &Destination,
@@ -224,7 +225,7 @@ impl Swarm {
         *root.unwrap_or_else(stop_reads) = Root(destination.path.clone());
 
         self.state.lock().own.role = Role::Complete;
-        staging.close()
+        staging.sync_and_remove()
     }
 
     fn report_complete(&self, is_outdated: bool) {
@@ -234,7 +235,7 @@ impl Swarm {
         let files = files.count() as u64;
         let bytes = layout.size();
 
-        self.report.begin(Phase::Serving, bytes, bytes);
+        self.report.begin_phase(Phase::Serving, bytes, bytes);
         let path = self.with_root(|root| root.0.clone());
         self.report.complete.send_replace(Some(Complete {
             path,

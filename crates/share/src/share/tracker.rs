@@ -41,7 +41,7 @@ pub async fn list(client: &Client, page: &Page) -> Result<Vec<Status>, Error> {
         let share = Share::new(client, &name);
         let Some(entry) = kv.get(&share.key()?).await? else { continue };
         let mut status = Status { name, content: None, peers: Vec::new() };
-        if let Some(record) = Record::parse(&entry.value) {
+        if let Some(record) = ShareRecord::parse(&entry.value) {
             let time = SystemTime::UNIX_EPOCH + Duration::from_millis(record.time);
             status.content = Some((hex(&record.digest), time));
             let contacts = share.contacts(&record).await?;
@@ -55,7 +55,7 @@ pub async fn list(client: &Client, page: &Page) -> Result<Vec<Status>, Error> {
 
 /// The content that a name stands for. Its key has `VERSION DIGEST SECRET TIME`.
 #[derive(Clone, Copy)]
-pub(super) struct Record {
+pub(super) struct ShareRecord {
     pub(super) digest: Digest,
     pub(super) secret: [u8; 32],
     /// Unix time in milliseconds, or more if the record before it says so.
@@ -81,25 +81,25 @@ pub enum Role {
     Complete,
 }
 
-const ROLES: [(Role, &str); 3] =
+const ROLE_NAMES: [(Role, &str); 3] =
     [(Role::Source, "source"), (Role::Fetching, "fetching"), (Role::Complete, "complete")];
 
 impl Share {
-    pub(super) async fn read_record(&self) -> Result<Option<Record>, Error> {
+    pub(super) async fn read_record(&self) -> Result<Option<ShareRecord>, Error> {
         let Some(entry) = self.client.kv().get(&self.key()?).await? else { return Ok(None) };
-        Record::parse(&entry.value).map(Some).ok_or_else(|| {
+        ShareRecord::parse(&entry.value).map(Some).ok_or_else(|| {
             let message = format!("the share `{}` is of another version of Althing", self.name);
             Error::new(ErrorKind::Unsupported, message).with_hint("use the version of its source")
         })
     }
 
     /// Makes the name stand for `digest`. The same content keeps its secret, and so its peers.
-    pub(super) async fn publish_digest(&self, digest: Digest) -> Result<Record, Error> {
+    pub(super) async fn publish_digest(&self, digest: Digest) -> Result<ShareRecord, Error> {
         let kv = self.client.kv();
         let key = self.key()?;
         loop {
             let found = kv.get(&key).await?;
-            let former = found.as_ref().and_then(|entry| Record::parse(&entry.value));
+            let former = found.as_ref().and_then(|entry| ShareRecord::parse(&entry.value));
             if let Some(record) = former.filter(|record| record.digest == digest) {
                 return Ok(record);
             }
@@ -108,13 +108,13 @@ impl Share {
                 let digests = [former.digest].into_iter().chain(self.former_versions().await?);
                 let words =
                     Vec::from_iter(digests.take(FORMER_DIGESTS_MAX).map(|digest| hex(&digest)));
-                kv.write(Write::put(self.former_key(), words.join(" "))).await?;
+                kv.write(Write::put(self.former_digests_key(), words.join(" "))).await?;
             }
 
             let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
             let time = former.map_or(now, |record| now.max(record.time.saturating_add(1)));
-            let record = Record { digest, secret: rand::random(), time };
-            if self.write(&record, found).await? {
+            let record = ShareRecord { digest, secret: rand::random(), time };
+            if self.write_record_if_unchanged(&record, found).await? {
                 return Ok(record);
             }
         }
@@ -122,14 +122,15 @@ impl Share {
 
     /// Returns the digests that the name has stood for, the latest first.
     pub(super) async fn former_versions(&self) -> Result<Vec<Digest>, Error> {
-        let value = self.client.kv().get(&self.former_key()).await?.map(|entry| entry.value);
+        let value =
+            self.client.kv().get(&self.former_digests_key()).await?.map(|entry| entry.value);
         Ok(String::from_utf8_lossy(&value.unwrap_or_default())
             .split(' ')
             .filter_map(from_hex)
             .collect())
     }
 
-    pub(super) fn former_key(&self) -> String {
+    pub(super) fn former_digests_key(&self) -> String {
         format!("{FORMER_DIGESTS_PREFIX}{}", self.name)
     }
 
@@ -141,18 +142,22 @@ impl Share {
 
     /// Writes a source's record again if the engine has lost it. Returns `false` if the name has a
     /// newer one.
-    pub(super) async fn restore_lost_record(&self, record: &Record) -> Result<bool, Error> {
+    pub(super) async fn restore_lost_record(&self, record: &ShareRecord) -> Result<bool, Error> {
         let found = self.client.kv().get(&self.key()?).await?;
-        match found.as_ref().map(|entry| Record::parse(&entry.value)) {
+        match found.as_ref().map(|entry| ShareRecord::parse(&entry.value)) {
             Some(Some(current)) if current.secret == record.secret => Ok(true),
             Some(current) if current.is_none_or(|stored| stored.time >= record.time) => Ok(false),
-            _ => self.write(record, found).await.map(|_| true),
+            _ => self.write_record_if_unchanged(record, found).await.map(|_| true),
         }
     }
 
     /// Returns `false` if the key is no longer as it was `found`.
-    async fn write(&self, record: &Record, found: Option<Entry>) -> Result<bool, Error> {
-        let Record { digest, secret, time } = record;
+    async fn write_record_if_unchanged(
+        &self,
+        record: &ShareRecord,
+        found: Option<Entry>,
+    ) -> Result<bool, Error> {
+        let ShareRecord { digest, secret, time } = record;
         let write = Write::put(
             self.key()?,
             format!("{PROTOCOL_VERSION} {} {} {time}", hex(digest), hex(secret)),
@@ -164,7 +169,7 @@ impl Share {
         Ok(self.client.kv().write(write).await?.is_some())
     }
 
-    pub(super) async fn contacts(&self, record: &Record) -> Result<Vec<Contact>, Error> {
+    pub(super) async fn contacts(&self, record: &ShareRecord) -> Result<Vec<Contact>, Error> {
         let members = self.peer_group(record).members().await?;
         Ok(members.iter().filter_map(|member| Contact::parse(&member.payload)).collect())
     }
@@ -175,13 +180,13 @@ impl Share {
     }
 
     /// Peers with another secret are of no use, even if they have the same content.
-    pub(super) fn peer_group(&self, record: &Record) -> Group {
+    pub(super) fn peer_group(&self, record: &ShareRecord) -> Group {
         let swarm = hex(&super::files::digest(&record.secret)[..6]);
         self.client.group(&format!("{KEY_PREFIX}{}/{swarm}", self.name))
     }
 }
 
-impl Record {
+impl ShareRecord {
     /// Returns the presence of a peer of this content that serves nobody.
     pub(super) fn presence<'a>(&self, share: &'a Share, network: &'a Network) -> Presence<'a> {
         let group = share.peer_group(self);
@@ -206,13 +211,13 @@ impl Contact {
 
     pub(super) fn payload(&self) -> String {
         let (_, role) =
-            ROLES.iter().find(|(role, _)| *role == self.role).expect("each role has a name");
+            ROLE_NAMES.iter().find(|(role, _)| *role == self.role).expect("each role has a name");
         format!("{role} {} {}", self.address, hex(&self.fingerprint))
     }
 
     pub(super) fn parse(payload: &[u8]) -> Option<Self> {
         let [role, address, fingerprint] = split_words(payload)?;
-        let (role, _) = *ROLES.iter().find(|(_, name)| *name == role)?;
+        let (role, _) = *ROLE_NAMES.iter().find(|(_, name)| *name == role)?;
         let address =
             Some(address).filter(|text| text.bytes().all(|byte| byte.is_ascii_graphic()))?;
         Some(Self { role, address: address.to_owned(), fingerprint: from_hex(fingerprint)? })

@@ -49,12 +49,12 @@ impl Address {
     pub(super) fn service_name(&self) -> String {
         match self {
             Self::Http(url) => url.origin().ascii_serialization(),
-            Self::Task { queue, name } => of_task(queue, name),
+            Self::Task { queue, name } => task_address(queue, name),
         }
     }
 }
 
-pub(super) fn of_task(queue: &str, name: &str) -> String {
+pub(super) fn task_address(queue: &str, name: &str) -> String {
     format!("{TASK_SCHEME}{queue}/{name}")
 }
 

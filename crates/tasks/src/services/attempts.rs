@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use althing_work::queue::rules::delay_after;
+use althing_work::queue::rules::backoff_after_attempt;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -13,7 +13,7 @@ use super::{FailingCall, Operation, body};
 use crate::tasks::step::{RESULT_BYTES_MAX, StepAnswer};
 
 /// A call is reported as failing after this many failures, or once it costs this much time.
-const FAILING_CALL_THRESHOLD: (u32, Duration) = (4, Duration::from_secs(1));
+const FAILURE_REPORT_THRESHOLDS: (u32, Duration) = (4, Duration::from_secs(1));
 /// Maximum number of failing calls that one status lists.
 const REPORTED_CALLS_MAX: usize = 64;
 const REASON_BYTES_MAX: usize = 1000;
@@ -47,7 +47,7 @@ pub(super) enum AttemptEvent {
 }
 
 impl Attempts {
-    pub(super) const fn until(&self) -> Duration {
+    pub(super) const fn wait_end(&self) -> Duration {
         Duration::from_millis(self.until)
     }
 
@@ -57,13 +57,13 @@ impl Attempts {
         self.until = 0;
     }
 
-    fn waiting(self, time: Duration) -> Self {
+    fn with_wait(self, time: Duration) -> Self {
         Self { until: (unix_time() + time).as_millis() as u64, ..self }
     }
 }
 
 impl Record {
-    pub(super) fn attempts_at(&self, call: Call) -> Attempts {
+    pub(super) fn attempts_for(&self, call: Call) -> Attempts {
         let first = Attempts { call, failures: 0, serial: 0, is_sent: false, until: 0 };
         self.attempts.iter().copied().find(|attempts| attempts.call == call).unwrap_or(first)
     }
@@ -77,7 +77,7 @@ impl Record {
         }
 
         let timeout = self.branches()[number].timeout(operation);
-        let is_latest = self.attempts_at(call) == seen;
+        let is_latest = self.attempts_for(call) == seen;
         let is_slow = matches!(event, AttemptEvent::Overdue { .. });
         let is_queued = matches!(event, AttemptEvent::Overdue { is_queued: true });
 
@@ -105,7 +105,7 @@ impl Record {
             }
             AttemptEvent::Overdue { .. } => Err(format!("no answer within {timeout:?}")),
             AttemptEvent::Sent if is_latest => {
-                self.set_attempts(Attempts { is_sent: true, ..seen.waiting(timeout) });
+                self.set_attempts(Attempts { is_sent: true, ..seen.with_wait(timeout) });
                 return true;
             }
             AttemptEvent::Sent => return false,
@@ -162,7 +162,7 @@ impl Record {
 
     /// Prepares a call for a new address. A task at the old one is withdrawn by the next turn.
     pub(super) fn abandon_attempt(&mut self, call: Call) {
-        let attempts = self.attempts_at(call);
+        let attempts = self.attempts_for(call);
         let task = self.address(call).filter(|address| is_task(address)).map(str::to_owned);
         self.abandoned.extend(task.map(|task| (task, attempts)));
         self.set_attempts(Attempts { serial: attempts.serial.wrapping_add(1), ..attempts });
@@ -189,18 +189,19 @@ impl Record {
         let call @ (operation, branch) = attempts.call;
         let failures = attempts.failures.saturating_add(1);
         let rules = &self.branches()[branch];
-        let pause = delay_after(rules.backoff(), failures);
+        let pause = backoff_after_attempt(rules.backoff(), failures);
         let is_last =
             operation == Operation::Do && rules.attempts.is_some_and(|limit| failures >= limit);
 
-        self.set_attempts(Attempts { failures, is_sent: false, ..attempts.waiting(pause) });
+        self.set_attempts(Attempts { failures, is_sent: false, ..attempts.with_wait(pause) });
         if is_last {
             let reason = format!("step {branch} has failed in attempt {failures}: {error}");
             return self.roll_back(reason);
         }
 
-        let is_lasting =
-            is_slow || failures >= FAILING_CALL_THRESHOLD.0 || pause >= FAILING_CALL_THRESHOLD.1;
+        let is_lasting = is_slow
+            || failures >= FAILURE_REPORT_THRESHOLDS.0
+            || pause >= FAILURE_REPORT_THRESHOLDS.1;
         if let Some(reported) = self.trouble.iter_mut().find(|failing| failing.call() == call) {
             reported.error = error;
         } else if is_lasting && self.trouble.len() < REPORTED_CALLS_MAX {

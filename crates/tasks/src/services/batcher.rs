@@ -15,21 +15,22 @@ use tokio::time::timeout;
 /// Maximum items in one request. PostgreSQL holds a lock for each.
 const BATCH_ITEMS_MAX: usize = 128;
 /// The longest wait of an item, which includes the requests before its own.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-type Request<I, O> = dyn Fn(Vec<I>) -> BoxFuture<'static, Vec<Result<O, Error>>> + Send + Sync;
-type Reply<O> = oneshot::Sender<Result<O, Error>>;
+type BatchRequestFn<I, O> =
+    dyn Fn(Vec<I>) -> BoxFuture<'static, Vec<Result<O, Error>>> + Send + Sync;
+type ReplySender<O> = oneshot::Sender<Result<O, Error>>;
 
 /// Makes one request at a time, with the items that have arrived during the last.
 pub(super) struct Batcher<I, O> {
-    request: Arc<Request<I, O>>,
+    request: Arc<BatchRequestFn<I, O>>,
     state: Arc<Mutex<State<I, O>>>,
     linger: Option<Duration>,
 }
 
 struct State<I, O> {
     /// Each item has its size. The callers wait, which bounds their number.
-    waiting: VecDeque<(I, usize, Reply<O>)>,
+    waiting: VecDeque<(I, usize, ReplySender<O>)>,
     /// The task that makes the requests. It ends early if its runtime shuts down.
     task: Option<AbortHandle>,
 }
@@ -69,7 +70,7 @@ impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
             }
         }
 
-        match timeout(WAIT_MAX, result).await {
+        match timeout(SUBMIT_TIMEOUT, result).await {
             Ok(Ok(result)) => result,
             _ => Err(Error::new(ErrorKind::Unknown, "the engine has not responded in time")),
         }
@@ -77,7 +78,7 @@ impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
 }
 
 async fn send_batches<I, O>(
-    request: Arc<Request<I, O>>,
+    request: Arc<BatchRequestFn<I, O>>,
     state: Arc<Mutex<State<I, O>>>,
     linger: Option<Duration>,
 ) {
@@ -88,7 +89,7 @@ async fn send_batches<I, O>(
             None => tokio::task::yield_now().await,
         }
 
-        let (items, replies) = state.lock().next_batch();
+        let (items, replies) = state.lock().take_next_batch();
         if items.is_empty() {
             return;
         }
@@ -101,7 +102,7 @@ async fn send_batches<I, O>(
 }
 
 impl<I, O> State<I, O> {
-    fn next_batch(&mut self) -> (Vec<I>, Vec<Reply<O>>) {
+    fn take_next_batch(&mut self) -> (Vec<I>, Vec<ReplySender<O>>) {
         self.waiting.retain(|(_, _, reply)| !reply.is_closed());
         self.task.take_if(|_| self.waiting.is_empty());
 

@@ -16,7 +16,7 @@ const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default time limit of a task. It includes the wait for a worker.
 const TASK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The first and the longest pause between two attempts, in seconds.
-const BACKOFF: (f64, f64) = (0.2, 60.0);
+const DEFAULT_BACKOFF_SECONDS: (f64, f64) = (0.2, 60.0);
 
 /// Earlier versions refuse a branch with a field that they lack, so they never run it wrongly.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -84,15 +84,15 @@ impl Branch {
 
     pub(super) fn timeout(&self, operation: Operation) -> Duration {
         match self.timeout_seconds {
-            Some(seconds) => duration(seconds),
+            Some(seconds) => duration_from_seconds(seconds),
             None if self.address(operation).is_some_and(is_task) => TASK_TIMEOUT,
             None => HTTP_TIMEOUT,
         }
     }
 
     pub(super) fn backoff(&self) -> (Duration, Duration) {
-        let (first, longest) = self.backoff_seconds.unwrap_or(BACKOFF);
-        (duration(first), duration(longest))
+        let (first, longest) = self.backoff_seconds.unwrap_or(DEFAULT_BACKOFF_SECONDS);
+        (duration_from_seconds(first), duration_from_seconds(longest))
     }
 
     /// Validates what steps and reservations share, and gives it its stored form.
@@ -112,7 +112,7 @@ impl Branch {
     /// Returns what is wrong with the branch, as the end of a sentence about it.
     fn describe_defect(&self) -> Option<&'static str> {
         let is_time = |seconds: f64| (0.001..=Message::DELAY_MAX.as_secs_f64()).contains(&seconds);
-        let (first, longest) = self.backoff_seconds.unwrap_or(BACKOFF);
+        let (first, longest) = self.backoff_seconds.unwrap_or(DEFAULT_BACKOFF_SECONDS);
         if !self.timeout_seconds.into_iter().chain([first, longest]).all(is_time) {
             return Some("needs times from 1 ms to 366 days");
         }
@@ -139,6 +139,6 @@ impl Branch {
     }
 }
 
-fn duration(seconds: f64) -> Duration {
+fn duration_from_seconds(seconds: f64) -> Duration {
     Duration::try_from_secs_f64(seconds).unwrap_or(Message::DELAY_MAX)
 }

@@ -11,21 +11,22 @@ use althing_engine_api::{Error, ErrorKind, clock};
 use althing_macros::compile_once;
 use tokio::sync::Notify;
 
-use super::body::invalid_json;
+use super::body::invalid_json_error;
 use super::branch::Branch;
 use super::post::BatchSender;
 use super::record::{self, Record};
 use super::store::{OPEN_PREFIX, Store};
 use super::waiting::Waiters;
 use super::{
-    Operation, Plan, Reservation, Saga, SentStarts, Status, check_id, id_in_use, unknown_id,
+    Operation, Plan, Reservation, Saga, SentStarts, Status, check_id, id_in_use_error,
+    unknown_id_error,
 };
 use crate::tasks::Tasks;
-use crate::tasks::step::new_turn;
+use crate::tasks::step::new_turn_id;
 
 /// How long cancelling waits for a saga that this client has sent through an outbox.
 const CANCEL_WAIT_FOR_RELAY: Duration = Duration::from_secs(10);
-const RELAY_POLL: Duration = Duration::from_millis(20);
+const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Accepts sagas and TCC transactions and reports their status. Services are called only while some
 /// process executes [`run`](Coordinator::run). Clones share their state.
@@ -48,9 +49,9 @@ const RELAY_POLL: Duration = Duration::from_millis(20);
 /// # }
 /// ```
 #[derive(Clone)]
-pub struct Coordinator(pub(super) Arc<Shared>);
+pub struct Coordinator(pub(super) Arc<CoordinatorState>);
 
-pub(super) struct Shared {
+pub(super) struct CoordinatorState {
     pub(super) client: Client,
     pub(super) store: Store,
     pub(super) post: BatchSender,
@@ -72,7 +73,7 @@ impl Coordinator {
     #[doc(hidden)]
     pub fn with_sent(althing: &impl AsClient, sent: SentStarts) -> Self {
         let client = althing.as_client();
-        Self(Arc::new(Shared {
+        Self(Arc::new(CoordinatorState {
             sent,
             client: client.clone(),
             store: Store::new(client),
@@ -91,7 +92,7 @@ impl Coordinator {
     /// the engine is unreachable.
     #[compile_once]
     pub async fn start(&self, id: &str, plan: Plan) -> Result<(), Error> {
-        self.start_run(id, plan).await.map(drop)
+        self.start_saga_run(id, plan).await.map(drop)
     }
 
     /// Writes a saga into the [outbox](althing_transaction::outbox), so that it starts only if
@@ -162,7 +163,8 @@ impl Coordinator {
     /// The transaction is already decided ([`ErrorKind::Aborted`]), does not exist, or would exceed
     /// 512 KiB. If the engine does not respond, the reservation may have been registered.
     pub async fn reserve(&self, id: &str, reservation: Reservation) -> Result<usize, Error> {
-        self.reserve_json(id, &serde_json::to_string(&reservation).map_err(invalid_json)?).await
+        self.reserve_json(id, &serde_json::to_string(&reservation).map_err(invalid_json_error)?)
+            .await
     }
 
     /// Registers a [`Reservation`] given as JSON. Numbers in its body reach the service unchanged.
@@ -172,7 +174,7 @@ impl Coordinator {
     /// As [`Coordinator::reserve`], and [`ErrorKind::Input`] for invalid JSON.
     #[compile_once]
     pub async fn reserve_json(&self, id: &str, json: &str) -> Result<usize, Error> {
-        let mut branch: Branch = serde_json::from_str(json).map_err(invalid_json)?;
+        let mut branch: Branch = serde_json::from_str(json).map_err(invalid_json_error)?;
         let is_step = branch.pivot
             || branch.after.is_some()
             || branch.attempts.is_some()
@@ -186,10 +188,10 @@ impl Coordinator {
         }
 
         branch.normalize("the reservation")?;
-        self.check_tasks(std::slice::from_ref(&branch)).await?;
+        self.require_queues_for_tasks(std::slice::from_ref(&branch)).await?;
         self.update(id, |record| record.reserve(branch.clone()))
             .await?
-            .ok_or_else(|| unknown_id(id))
+            .ok_or_else(|| unknown_id_error(id))
     }
 
     /// Confirms all reservations.
@@ -199,7 +201,7 @@ impl Coordinator {
     /// engine is unreachable.
     #[compile_once]
     pub async fn confirm(&self, id: &str) -> Result<(), Error> {
-        self.update(id, Record::confirm).await?.ok_or_else(|| unknown_id(id))
+        self.update(id, Record::confirm).await?.ok_or_else(|| unknown_id_error(id))
     }
 
     /// Cancels all reservations, or undoes the steps of a saga.
@@ -215,11 +217,11 @@ impl Coordinator {
 
         let start = clock::now();
         while self.update(id, cancel).await?.is_none() {
-            self.0.sent.get(id).ok_or_else(|| unknown_id(id))?;
+            self.0.sent.fingerprint_of(id).ok_or_else(|| unknown_id_error(id))?;
             if clock::since(start) > CANCEL_WAIT_FOR_RELAY {
-                return Err(unknown_id(id).with_hint("its start can still be in the outbox"));
+                return Err(unknown_id_error(id).with_hint("its start can still be in the outbox"));
             }
-            tokio::time::sleep(RELAY_POLL).await;
+            tokio::time::sleep(CANCEL_POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -265,7 +267,7 @@ impl Coordinator {
         self.0.retry_now.notify_one();
     }
 
-    pub(super) async fn start_run(&self, id: &str, plan: Plan) -> Result<String, Error> {
+    pub(super) async fn start_saga_run(&self, id: &str, plan: Plan) -> Result<String, Error> {
         self.0.sent.remove(id);
         self.create(id, plan.with_current_trace().into_record()?).await
     }
@@ -273,7 +275,7 @@ impl Coordinator {
     /// Returns the [`Record::run`] of the transaction that has the ID now.
     pub(super) async fn create(&self, id: &str, record: Record) -> Result<String, Error> {
         check_id(id)?;
-        self.check_tasks(&record.steps).await?;
+        self.require_queues_for_tasks(&record.steps).await?;
 
         let wake = || self.0.post.try_send_turn(id, record.turn.as_deref());
         while !self.0.store.create(id, &record, wake()).await? {
@@ -282,7 +284,7 @@ impl Coordinator {
             if found.record.fingerprint() == record.fingerprint() {
                 return Ok(found.record.run);
             }
-            return Err(id_in_use(id));
+            return Err(id_in_use_error(id));
         }
 
         Ok(record.run)
@@ -304,7 +306,7 @@ impl Coordinator {
             }
 
             if stored.record.certain_outcome() != before.certain_outcome() {
-                stored.record.turn = Some(new_turn());
+                stored.record.turn = Some(new_turn_id());
             }
 
             if self.0.store.save(id, &stored).await?.is_some() {
@@ -316,7 +318,7 @@ impl Coordinator {
         Ok(None)
     }
 
-    async fn check_tasks(&self, branches: &[Branch]) -> Result<(), Error> {
+    async fn require_queues_for_tasks(&self, branches: &[Branch]) -> Result<(), Error> {
         if branches.iter().any(Branch::has_task) {
             self.0.client.queues().await?;
         }

@@ -20,7 +20,7 @@ use super::{Operation, metrics};
 use crate::tasks::step::{RESULT_BYTES_MAX, StepAnswer};
 
 /// One service gets at most the coordinator's slots divided by this number.
-const SERVICE_SHARE_DIVISOR: u32 = 4;
+const SERVICE_SLOTS_DIVISOR: u32 = 4;
 /// Calls wait for a busy service only if it has taken or answered one within this time.
 const BUSY_SERVICE_SILENCE_MAX: Duration = Duration::from_secs(1);
 /// Above this number of known services, the idle ones are forgotten.
@@ -28,19 +28,19 @@ const KNOWN_SERVICES_MAX: usize = 1024;
 /// A shorter value is no secret, and hiding it would garble a reason.
 const SECRET_BYTES_MIN: usize = 6;
 
-pub(super) struct Http {
+pub(super) struct HttpCaller {
     client: Client,
     calls_max: usize,
-    services: Mutex<BTreeMap<String, Arc<Service>>>,
+    services: Mutex<BTreeMap<String, Arc<ServiceLimiter>>>,
 }
 
-struct Service {
+struct ServiceLimiter {
     permits: Semaphore,
     /// When it last answered, or was idle, by [`clock::now`].
     responsive_at: Mutex<Duration>,
 }
 
-impl Http {
+impl HttpCaller {
     pub(super) fn new(slots: u32) -> Self {
         althing_tls::ensure_default_provider();
         let builder = || Client::builder().redirect(reqwest::redirect::Policy::none());
@@ -53,7 +53,7 @@ impl Http {
 
         Self {
             client,
-            calls_max: slots.div_ceil(SERVICE_SHARE_DIVISOR) as usize,
+            calls_max: slots.div_ceil(SERVICE_SLOTS_DIVISOR) as usize,
             services: Mutex::default(),
         }
     }
@@ -65,7 +65,7 @@ impl Http {
         operation: Operation,
         request: Request,
     ) -> Option<AttemptEvent> {
-        let service = self.service(&url);
+        let service = self.limiter_for(&url);
         let _permit = service.acquire_permit().await?;
 
         let start = clock::now();
@@ -111,7 +111,7 @@ impl Http {
             status @ StatusCode::CONFLICT if operation == Operation::Do => {
                 let body = read_body(response).await;
                 StepAnswer::Refused(match body.as_deref().map(String::from_utf8_lossy) {
-                    Some(text) => without_secrets(text.into_owned(), &url, &secrets),
+                    Some(text) => redact_secrets(text.into_owned(), &url, &secrets),
                     None => format!("HTTP status {status}"),
                 })
             }
@@ -119,7 +119,7 @@ impl Http {
         })
     }
 
-    fn service(&self, url: &Url) -> Arc<Service> {
+    fn limiter_for(&self, url: &Url) -> Arc<ServiceLimiter> {
         let mut services = self.services.lock();
         if services.len() > KNOWN_SERVICES_MAX {
             services.retain(|_, service| Arc::strong_count(service) > 1);
@@ -127,7 +127,7 @@ impl Http {
 
         let service = services.entry(url.authority().to_owned()).or_insert_with(|| {
             let permits = Semaphore::new(self.calls_max);
-            Arc::new(Service { permits, responsive_at: Mutex::default() })
+            Arc::new(ServiceLimiter { permits, responsive_at: Mutex::default() })
         });
 
         if Arc::strong_count(service) == 1 {
@@ -137,7 +137,7 @@ impl Http {
     }
 }
 
-impl Service {
+impl ServiceLimiter {
     async fn acquire_permit(&self) -> Option<SemaphorePermit<'_>> {
         let remaining_wait =
             || BUSY_SERVICE_SILENCE_MAX.saturating_sub(clock::since(*self.responsive_at.lock()));
@@ -166,7 +166,7 @@ async fn read_body(mut response: Response) -> Option<Vec<u8>> {
 }
 
 /// A service can quote the request in its reason, which operators see.
-fn without_secrets(reason: String, url: &Url, headers: &Headers) -> String {
+fn redact_secrets(reason: String, url: &Url, headers: &Headers) -> String {
     let query = url.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
     let of_url = query.map(|(_, value)| value).chain(url.password());
     let of_url =

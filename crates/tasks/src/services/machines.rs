@@ -13,18 +13,18 @@ pub(super) type Call = (Operation, usize);
 
 type Prerequisites = Option<BTreeSet<usize>>;
 
-pub(super) enum Machine {
+pub(super) enum StateMachine {
     Saga(Saga),
     Tcc(Tcc),
 }
 
-impl Machine {
+impl StateMachine {
     pub(super) fn replay_saga<'a>(
         steps: impl Iterator<Item = &'a Prerequisites>,
         answers: &[(Operation, usize, bool)],
         is_cancelled: bool,
     ) -> Self {
-        let mut machine = Saga::new(plan(steps).expect("the plan was validated"));
+        let mut machine = Saga::new(build_plan(steps).expect("the plan was validated"));
         // No `do` is recorded after an `undo`, so this preserves the order of arrival.
         for &(_, step, is_refused) in
             answers.iter().filter(|(operation, ..)| *operation == Operation::Do)
@@ -90,7 +90,7 @@ impl Machine {
     }
 }
 
-pub(super) fn plan<'a>(
+pub(super) fn build_plan<'a>(
     steps: impl Iterator<Item = &'a Prerequisites>,
 ) -> Result<Plan, InvalidDependency> {
     Plan::new(steps.enumerate().map(|(step, after)| dependencies(step, after)).collect())

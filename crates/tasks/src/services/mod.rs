@@ -65,10 +65,10 @@ fn check_id(id: &str) -> Result<(), Error> {
     Err(Error::new(ErrorKind::Input, message).with_hint(hint))
 }
 
-fn unknown_id(id: &str) -> Error {
+fn unknown_id_error(id: &str) -> Error {
     Error::new(ErrorKind::Input, format!("there is no transaction {id}"))
 }
 
-fn id_in_use(id: &str) -> Error {
+fn id_in_use_error(id: &str) -> Error {
     Error::new(ErrorKind::Busy, format!("a different transaction with the ID {id} already exists"))
 }

@@ -12,7 +12,7 @@ use super::machines::Call;
 use super::record::{Record, unix_time};
 
 /// How long after the end of its attempt a request may still reach a service.
-const LATE_REQUEST_TIME: Duration = Duration::from_secs(300);
+const LATE_REQUEST_WINDOW: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PivotRequests {
@@ -34,7 +34,7 @@ impl PivotRequests {
 
 impl Record {
     /// Notes whether `turn` calls the pivot now. Returns whether that changes anything.
-    pub(super) fn track_pivot(
+    pub(super) fn update_pivot_caller(
         &mut self,
         turn: u32,
         start: impl Fn(&Self, Call) -> Duration,
@@ -42,7 +42,7 @@ impl Record {
         let Some(number) = self.steps.iter().position(|step| step.pivot) else { return false };
         let call = (Operation::Do, number);
 
-        let is_calling = self.is_pivot_url(call)
+        let is_calling = self.is_http_pivot(call)
             && self.due_calls().contains(&call)
             && start(self, call) <= unix_time();
         let caller = is_calling.then_some(turn);
@@ -50,18 +50,18 @@ impl Record {
 
         if before.is_some_and(|earlier| earlier != turn) {
             let timeout = self.steps[number].timeout(Operation::Do);
-            self.pivot_requests.expect_late_request_for(timeout + LATE_REQUEST_TIME);
+            self.pivot_requests.expect_late_request_for(timeout + LATE_REQUEST_WINDOW);
         }
         before != caller
     }
 
     pub(super) fn may_start(&self, turn: u32, call: Call) -> bool {
-        !self.is_pivot_url(call) || self.pivot_requests.caller == Some(turn)
+        !self.is_http_pivot(call) || self.pivot_requests.caller == Some(turn)
     }
 
     pub(super) fn note_unanswered(&mut self, call: Call) {
-        if self.is_pivot_url(call) {
-            self.pivot_requests.expect_late_request_for(LATE_REQUEST_TIME);
+        if self.is_http_pivot(call) {
+            self.pivot_requests.expect_late_request_for(LATE_REQUEST_WINDOW);
         }
     }
 
@@ -69,7 +69,7 @@ impl Record {
         self.branches()[number].pivot && unix_time().as_secs() < self.pivot_requests.arrive_until
     }
 
-    fn is_pivot_url(&self, (_, number): Call) -> bool {
+    fn is_http_pivot(&self, (_, number): Call) -> bool {
         let step = &self.branches()[number];
         step.pivot && step.has_url()
     }
@@ -88,14 +88,14 @@ mod tests {
             "steps":[{"do":"http://a/","after":[],"body":null,"pivot":true}]}"#;
         let mut record = Record::decode("order", stored).expect("it is valid");
         for turn in [1, 2] {
-            assert!(record.track_pivot(turn, |_, _| Duration::ZERO));
+            assert!(record.update_pivot_caller(turn, |_, _| Duration::ZERO));
             record = Record::decode("order", &record.encode()).expect("it is valid");
         }
         for decision in [None, None, Some(false)] {
             let refusal = AttemptEvent::Answered(StepAnswer::Refused("sold out".to_owned()));
-            record.apply_event(record.attempts_at((Operation::Do, 0)), refusal);
+            record.apply_event(record.attempts_for((Operation::Do, 0)), refusal);
             assert_eq!(record.certain_outcome(), decision);
-            tokio::time::advance(LATE_REQUEST_TIME).await;
+            tokio::time::advance(LATE_REQUEST_WINDOW).await;
         }
     }
 }

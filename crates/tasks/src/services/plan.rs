@@ -8,7 +8,7 @@ use althing_work::queue::{GroupName, Message, telemetry};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::body::{self, invalid_json};
+use super::body::{self, invalid_json_error};
 use super::branch::Branch;
 use super::headers::Headers;
 use super::record::{Kind, Record};
@@ -63,7 +63,7 @@ impl Plan {
     /// # Errors
     /// [`ErrorKind::Input`] for invalid JSON, an unknown field or no steps.
     pub fn from_json(json: &str) -> Result<Self, Error> {
-        let definition: PlanJson = serde_json::from_str(json).map_err(invalid_json)?;
+        let definition: PlanJson = serde_json::from_str(json).map_err(invalid_json_error)?;
         if definition.steps.is_empty() {
             return Err(input_error("the saga has no steps").with_hint("add at least one step"));
         }
@@ -119,7 +119,7 @@ impl Plan {
             return Err(input_error(format!("a saga has at most {STEPS_MAX} steps")));
         }
 
-        machines::plan(steps.iter().map(|step| &step.after))
+        machines::build_plan(steps.iter().map(|step| &step.after))
             .map_err(|error| input_error(error.to_string()))?;
         headers.normalize()?;
         let trace = headers.take_trace();
@@ -172,8 +172,8 @@ impl Action {
     /// Returns a step that runs `task` on a worker of `queue`.
     pub fn task<T: Task>(queue: &str, task: &T) -> Self {
         let body = format::arguments_as_json(task);
-        let body = body.and_then(|json| RawValue::from_string(json).map_err(invalid_json));
-        Self::new(address::of_task(queue, T::NAME)).with_body(body)
+        let body = body.and_then(|json| RawValue::from_string(json).map_err(invalid_json_error));
+        Self::new(address::task_address(queue, T::NAME)).with_body(body)
     }
 
     /// Sets the address that compensates for the step. Without one, a rollback passes over it.
@@ -183,7 +183,7 @@ impl Action {
 
     /// Sets the task that compensates for the step. It gets the same arguments.
     pub fn undo_task<T: Task>(self, queue: &str) -> Self {
-        self.undo(address::of_task(queue, T::NAME))
+        self.undo(address::task_address(queue, T::NAME))
     }
 
     /// Marks a step that cannot be undone. Once it may have started, only its own refusal undoes
@@ -194,7 +194,7 @@ impl Action {
 
     /// Sets the JSON body of both calls. The fields of an object are the arguments of a task.
     pub fn body(self, body: &(impl Serialize + ?Sized)) -> Self {
-        self.with_body(to_raw_value(body).map_err(invalid_json))
+        self.with_body(to_raw_value(body).map_err(invalid_json_error))
     }
 
     /// Adds the result of an earlier `step` to the body, as `field`. With the step's own number,
@@ -248,7 +248,7 @@ impl Action {
 /// Fails unless each input is certain to exist when its step starts.
 fn check_inputs(steps: &[Branch]) -> Result<(), Error> {
     for (number, step) in steps.iter().enumerate().filter(|(_, step)| !step.inputs.is_empty()) {
-        let awaited = awaited_by(steps, number);
+        let awaited = step_with_prerequisites(steps, number);
         if let Some(source) = step.inputs.values().find(|source| !awaited.contains(source)) {
             let message = format!(
                 "step {number} takes the result of step {source}, but does not wait for it"
@@ -263,9 +263,11 @@ fn check_inputs(steps: &[Branch]) -> Result<(), Error> {
 fn check_pivot(steps: &[Branch]) -> Result<(), Error> {
     let Some(pivot) = steps.iter().position(|step| step.pivot) else { return Ok(()) };
 
-    let fault = if awaited_by(steps, pivot).len() <= pivot {
+    let fault = if step_with_prerequisites(steps, pivot).len() <= pivot {
         "it must wait for all earlier steps"
-    } else if (pivot..steps.len()).any(|later| !awaited_by(steps, later).contains(&pivot)) {
+    } else if (pivot..steps.len())
+        .any(|later| !step_with_prerequisites(steps, later).contains(&pivot))
+    {
         "all later steps must wait for it"
     } else if steps[pivot..].iter().any(|step| step.undo.is_some() || step.attempts.is_some()) {
         "neither it nor a later step can have `undo` or `attempts`"
@@ -276,7 +278,7 @@ fn check_pivot(steps: &[Branch]) -> Result<(), Error> {
 }
 
 /// Returns the step, and all that complete before it.
-fn awaited_by(steps: &[Branch], number: usize) -> BTreeSet<usize> {
+fn step_with_prerequisites(steps: &[Branch], number: usize) -> BTreeSet<usize> {
     let mut awaited = BTreeSet::from([number]);
     for earlier in (0..=number).rev() {
         if awaited.contains(&earlier) {

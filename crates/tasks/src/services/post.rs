@@ -14,7 +14,7 @@ use super::batcher::Batcher;
 use crate::tasks::step::TURNS_QUEUE;
 
 /// The longest time that a caller waits for a message which the sweep can send as well.
-const WAKE_TIMEOUT: Duration = Duration::from_secs(2);
+const SEND_TURN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Above this number of known queues, the idle ones are forgotten.
 const KNOWN_QUEUES_MAX: usize = 256;
 
@@ -45,7 +45,7 @@ impl BatchSender {
     /// Like [`Self::send_turn`]. The record is stored, so a failure only delays it until the sweep.
     pub(super) async fn try_send_turn(&self, id: &str, turn: Option<&str>) {
         if let Some(turn) = turn
-            && let Ok(Err(error)) = timeout(WAKE_TIMEOUT, self.send_turn(id, turn)).await
+            && let Ok(Err(error)) = timeout(SEND_TURN_TIMEOUT, self.send_turn(id, turn)).await
         {
             logging::debug!(%error, transaction = id, "cannot wake a coordinator");
         }

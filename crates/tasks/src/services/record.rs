@@ -13,14 +13,14 @@ use serde_json::value::RawValue;
 use super::attempts::Attempts;
 use super::branch::Branch;
 use super::headers::Headers;
-use super::machines::{self, Call, Machine};
+use super::machines::{self, Call, StateMachine};
 use super::pivot::PivotRequests;
 use super::{FailingCall, Intervention, Operation, body};
-use crate::tasks::step::new_turn;
+use crate::tasks::step::new_turn_id;
 
 /// Maximum stored size of a transaction, in bytes, on creation or a new reservation. Every engine
 /// accepts at least twice this size, which leaves room for the answers.
-const BYTES_MAX: usize = 512 << 10;
+const RECORD_BYTES_MAX: usize = 512 << 10;
 
 /// One struct has the fields of both kinds, because serde keeps no JSON text in a tagged enum.
 ///
@@ -100,7 +100,7 @@ impl Record {
             Kind::Saga => format!("{:08x}", rand::random::<u32>()),
             Kind::Tcc => String::new(),
         };
-        Self { kind, run, began, deadline, turn: Some(new_turn()), ..Self::default() }
+        Self { kind, run, began, deadline, turn: Some(new_turn_id()), ..Self::default() }
     }
 
     pub(super) fn decode(id: &str, stored: &[u8]) -> Result<Self, Error> {
@@ -118,9 +118,9 @@ impl Record {
     }
 
     pub(super) fn encode_checked(&self) -> Result<Vec<u8>, Error> {
-        Some(self.encode()).filter(|bytes| bytes.len() <= BYTES_MAX).ok_or_else(|| {
+        Some(self.encode()).filter(|bytes| bytes.len() <= RECORD_BYTES_MAX).ok_or_else(|| {
             let message =
-                format!("the transaction would exceed the size limit of {BYTES_MAX} bytes");
+                format!("the transaction would exceed the size limit of {RECORD_BYTES_MAX} bytes");
             Error::new(ErrorKind::Input, message)
                 .with_hint("send IDs in the request bodies instead of large data")
         })
@@ -139,7 +139,7 @@ impl Record {
     }
 
     /// Returns the value of the header `althing-transaction`.
-    pub(super) fn name(&self, id: &str) -> String {
+    pub(super) fn transaction_header_value(&self, id: &str) -> String {
         if self.run.is_empty() { id.to_owned() } else { format!("{id}.{}", self.run) }
     }
 
@@ -164,25 +164,25 @@ impl Record {
     }
 
     pub(super) fn due_calls(&self) -> Vec<Call> {
-        self.machine().due_calls()
+        self.replay_state_machine().due_calls()
     }
 
     pub(super) fn is_finished(&self) -> bool {
-        self.ended.is_some() || self.machine().outcome().is_some()
+        self.ended.is_some() || self.replay_state_machine().outcome().is_some()
     }
 
     /// Returns the deadline, if it can still cancel the transaction.
-    pub(super) fn cancel_deadline(&self) -> Option<Duration> {
+    pub(super) fn effective_deadline(&self) -> Option<Duration> {
         let deadline = Duration::from_secs(self.deadline?);
         (self.certain_outcome().is_none() && self.reached_pivot().is_none()).then_some(deadline)
     }
 
-    pub(super) fn is_late(&self) -> bool {
+    pub(super) fn is_past_deadline(&self) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= unix_time().as_secs())
     }
 
     pub(super) fn has_expired(&self) -> bool {
-        self.is_late() && self.cancel_deadline().is_some()
+        self.is_past_deadline() && self.effective_deadline().is_some()
     }
 
     /// Registers a reservation and returns its branch number.
@@ -203,7 +203,7 @@ impl Record {
             (_, Some(true)) => return Ok(()),
             (_, None) => {
                 self.is_confirmed = Some(true);
-                self.skip_steps_without_undo();
+                self.advance_and_mark_finished();
                 return Ok(());
             }
         };
@@ -233,7 +233,7 @@ impl Record {
             Kind::Tcc => self.is_confirmed = Some(false),
         }
         self.reason = Some(reason);
-        self.skip_steps_without_undo();
+        self.advance_and_mark_finished();
     }
 
     pub(super) fn is_refusable(&self, (operation, number): Call) -> bool {
@@ -253,7 +253,7 @@ impl Record {
         if has_expired && self.certain_outcome().is_none() {
             self.expire()
         } else {
-            self.skip_steps_without_undo()
+            self.advance_and_mark_finished()
         }
     }
 
@@ -263,7 +263,7 @@ impl Record {
     }
 
     /// Passes over the steps without an undo, and drops what is no longer needed.
-    fn skip_steps_without_undo(&mut self) {
+    fn advance_and_mark_finished(&mut self) {
         let due = loop {
             let due = self.due_calls();
             let skipped = Vec::from_iter(due.iter().filter(|call| self.address(**call).is_none()));
@@ -289,22 +289,22 @@ impl Record {
             {
                 Some(false)
             }
-            Kind::Saga => self.machine().outcome(),
+            Kind::Saga => self.replay_state_machine().outcome(),
         }
     }
 
-    fn machine(&self) -> Machine {
+    fn replay_state_machine(&self) -> StateMachine {
         let steps = self.steps.iter().map(|step| &step.after);
         match self.kind {
-            Kind::Saga => Machine::replay_saga(steps, &self.answers, self.is_cancelled),
+            Kind::Saga => StateMachine::replay_saga(steps, &self.answers, self.is_cancelled),
             Kind::Tcc => {
-                Machine::replay_tcc(self.reservations.len(), self.is_confirmed, &self.settled)
+                StateMachine::replay_tcc(self.reservations.len(), self.is_confirmed, &self.settled)
             }
         }
     }
 
     fn validated(self) -> serde_json::Result<Self> {
-        let is_whole = machines::plan(self.steps.iter().map(|step| &step.after)).is_ok()
+        let is_whole = machines::build_plan(self.steps.iter().map(|step| &step.after)).is_ok()
             && self.answers.iter().all(|(_, step, _)| *step < self.steps.len())
             && self.steps.iter().all(|step| step.action.is_some())
             && self

@@ -16,7 +16,7 @@ use super::machines::Call;
 use super::record::{Record, is_undecodable, unix_time};
 use super::store::OPEN_PREFIX;
 use super::{Coordinator, Operation, body};
-use crate::tasks::step::new_turn;
+use crate::tasks::step::new_turn_id;
 
 /// The number of interventions that a transaction keeps.
 const INTERVENTIONS_MAX: usize = 64;
@@ -116,7 +116,7 @@ impl Repair {
         }
 
         record.attempts.iter_mut().for_each(|attempts| attempts.make_due());
-        record.turn = Some(new_turn());
+        record.turn = Some(new_turn_id());
         Ok(())
     }
 }
@@ -136,7 +136,7 @@ impl Coordinator {
             }
             repair.apply(record)
         };
-        self.update(id, apply).await?.ok_or_else(|| super::unknown_id(id))
+        self.update(id, apply).await?.ok_or_else(|| super::unknown_id_error(id))
     }
 
     /// Repairs each unfinished transaction to which the repair applies, and returns their number.
@@ -195,7 +195,7 @@ fn set_headers(
     }
 
     let is_meant = |address: &str| match service {
-        Some(start) => rest_after(address, start).is_some(),
+        Some(start) => strip_address_prefix(address, start).is_some(),
         None => due.contains(&host(address)),
     };
 
@@ -218,8 +218,8 @@ fn move_service(record: &mut Record, from: &str, to: &str) -> Result<String, Err
     for (number, branch) in record.branches().iter().enumerate() {
         for (operation, address) in branch.addresses() {
             // A repeated move from `/a` to `/a/b` must not give `/a/b/b`.
-            let is_moved = to.len() > from.len() && rest_after(address, to).is_some();
-            let rest = rest_after(address, from).filter(|_| !is_moved);
+            let is_moved = to.len() > from.len() && strip_address_prefix(address, to).is_some();
+            let rest = strip_address_prefix(address, from).filter(|_| !is_moved);
             moved.extend(rest.map(|rest| ((operation, number), format!("{to}{rest}"))));
         }
     }
@@ -231,7 +231,7 @@ fn move_service(record: &mut Record, from: &str, to: &str) -> Result<String, Err
     Ok(format!("redirected {} to {}", without_secrets(from), without_secrets(to)))
 }
 
-fn rest_after<'a>(address: &'a str, start: &str) -> Option<&'a str> {
+fn strip_address_prefix<'a>(address: &'a str, start: &str) -> Option<&'a str> {
     address.strip_prefix(start).filter(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
 }
 
@@ -263,7 +263,7 @@ fn settle(
     reason: &str,
     result: Option<&str>,
 ) -> Result<String, Error> {
-    check_settling(record, call, reason)?;
+    require_reason_and_due(record, call, reason)?;
     record.keep_result(call, result.map(body::normalize).transpose()?).map_err(|message| {
         Error::new(ErrorKind::Input, message).with_hint("give the result too")
     })?;
@@ -278,7 +278,7 @@ fn refuse(
     call @ (operation, number): Call,
     reason: &str,
 ) -> Result<String, Error> {
-    check_settling(record, call, reason)?;
+    require_reason_and_due(record, call, reason)?;
     if !record.is_refusable(call) {
         return Err(inapplicable_error("only a `do` up to the pivot can be refused"));
     }
@@ -286,7 +286,7 @@ fn refuse(
     Ok(format!("refused {operation}:{number}: {reason}"))
 }
 
-fn check_settling(
+fn require_reason_and_due(
     record: &Record,
     call @ (operation, number): Call,
     reason: &str,

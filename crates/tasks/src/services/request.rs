@@ -23,7 +23,8 @@ impl Request {
     pub(super) fn new(id: &str, record: &Record, call @ (operation, number): Call) -> Self {
         let branch = &record.branches()[number];
         let mut context = record.trace.clone();
-        let values = [record.name(id), number.to_string(), operation.to_string()];
+        let values =
+            [record.transaction_header_value(id), number.to_string(), operation.to_string()];
         context.0.extend(Barrier::HEADERS.map(str::to_owned).into_iter().zip(values));
         Self {
             context,

@@ -14,7 +14,7 @@ use althing_work::queue::{ConsumerBuilder, Queue};
 use althing_work::work::{Attempt, Worker};
 use tokio::time::sleep;
 
-use super::http::Http;
+use super::http::HttpCaller;
 use super::post::BatchSender;
 use super::record::Record;
 use super::store::OPEN_PREFIX;
@@ -50,8 +50,8 @@ impl Coordinator {
     #[compile_once]
     pub async fn run_on(&self, worker: Worker, retention: Duration) {
         metrics::record_sagas(None);
-        let http = Arc::new(Http::new(worker.slots().total()));
-        let serving = Serving { coordinator: self, worker, http, retention };
+        let http = Arc::new(HttpCaller::new(worker.slots().total()));
+        let serving = CoordinatorRunner { coordinator: self, worker, http, retention };
 
         let mut last_error = None;
         while !serving.worker.slots().is_draining() {
@@ -62,18 +62,18 @@ impl Coordinator {
     }
 }
 
-struct Serving<'a> {
+struct CoordinatorRunner<'a> {
     coordinator: &'a Coordinator,
     worker: Worker,
-    http: Arc<Http>,
+    http: Arc<HttpCaller>,
     retention: Duration,
 }
 
-impl Serving<'_> {
+impl CoordinatorRunner<'_> {
     async fn run(&self) -> Result<(), Error> {
         let prepared = async {
-            self.check_peer_versions().await?;
-            self.has_queues().await
+            self.detect_older_peers().await?;
+            self.try_create_turns_queue().await
         };
 
         let has_queues = tokio::select! {
@@ -82,14 +82,14 @@ impl Serving<'_> {
         };
 
         tokio::select! {
-            result = self.share_work(), if has_queues => result,
-            result = self.work_alone(), if !has_queues => result,
+            result = self.run_with_queues(), if has_queues => result,
+            result = self.run_without_queues(), if !has_queues => result,
             never = self.keep_checking_versions() => match never {},
-            never = self.follow_retries() => match never {},
+            never = self.handle_retry_requests() => match never {},
         }
     }
 
-    async fn has_queues(&self) -> Result<bool, Error> {
+    async fn try_create_turns_queue(&self) -> Result<bool, Error> {
         match Queue::new(self.client(), TURNS_QUEUE).create().await {
             Err(error) if error.kind() == ErrorKind::Unsupported => Ok(false),
             // A login can have rights only for keys and elections.
@@ -101,8 +101,9 @@ impl Serving<'_> {
         }
     }
 
-    async fn share_work(&self) -> Result<(), Error> {
-        let work = async { tokio::try_join!(self.take_turns(self.client()), self.take_starts()) };
+    async fn run_with_queues(&self) -> Result<(), Error> {
+        let work =
+            async { tokio::try_join!(self.consume_turns(self.client()), self.consume_starts()) };
         tokio::select! {
             result = work => result.map(drop),
             never = self.sweep_while_leading() => match never {},
@@ -110,7 +111,7 @@ impl Serving<'_> {
     }
 
     /// The leader keeps the queue in its memory, and fills it from a watch.
-    async fn work_alone(&self) -> Result<(), Error> {
+    async fn run_without_queues(&self) -> Result<(), Error> {
         let election = self.client().election(OPEN_PREFIX);
         let leadership = tokio::select! {
             leadership = election.campaign(ELECTION_PAYLOAD) => leadership?,
@@ -120,7 +121,7 @@ impl Serving<'_> {
         let post = BatchSender::new(&Client::with_engine(althing_engines_memory::private_memory()));
         let work = async {
             tokio::select! {
-                result = self.take_turns(&post.client) => result,
+                result = self.consume_turns(&post.client) => result,
                 result = self.send_turns_from_watch(&post) => result,
                 never = self.sweep(&post) => match never {},
             }
@@ -140,7 +141,7 @@ impl Serving<'_> {
         }
     }
 
-    async fn take_turns(&self, queues: &Client) -> Result<(), Error> {
+    async fn consume_turns(&self, queues: &Client) -> Result<(), Error> {
         // The sweep can send a turn again as soon as its message is done.
         let consumer = consumer(queues, TURNS_QUEUE).retention(Duration::ZERO).start().await?;
 
@@ -152,13 +153,13 @@ impl Serving<'_> {
         self.worker.consume(consumer).run(take).await
     }
 
-    async fn take_starts(&self) -> Result<(), Error> {
+    async fn consume_starts(&self) -> Result<(), Error> {
         let consumer = consumer(self.client(), STARTS_QUEUE).start().await?;
 
         let coordinator = self.coordinator.clone();
         let start = move |attempt: Attempt| {
             let coordinator = coordinator.clone();
-            async move { coordinator.start_from(attempt.message()).await }
+            async move { coordinator.start_from_message(attempt.message()).await }
         };
 
         let running = self.worker.consume(consumer).run(start);
@@ -189,18 +190,18 @@ impl Serving<'_> {
         loop {
             sleep(VERSION_CHECK_INTERVAL).await;
             // The consumers report an outage.
-            let _ = self.check_peer_versions().await;
+            let _ = self.detect_older_peers().await;
         }
     }
 
-    async fn check_peer_versions(&self) -> Result<(), Error> {
+    async fn detect_older_peers(&self) -> Result<(), Error> {
         let peers = self.client().list_members(Kind::Election, OPEN_PREFIX).await?;
         let has_older = peers.iter().any(|peer| peer.payload != ELECTION_PAYLOAD.as_bytes());
         self.coordinator.0.has_older_peer.store(has_older, Ordering::Relaxed);
         Ok(())
     }
 
-    async fn follow_retries(&self) -> Infallible {
+    async fn handle_retry_requests(&self) -> Infallible {
         loop {
             self.coordinator.0.retry_now.notified().await;
             if let Err(error) = self.coordinator.repair_all(&Repair::retry()).await {

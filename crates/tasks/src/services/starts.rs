@@ -10,10 +10,10 @@ use althing_work::queue::Message;
 use althing_work::work::Failure;
 use serde::{Deserialize, Serialize};
 
-use super::body::invalid_json;
+use super::body::invalid_json_error;
 use super::plan::PlanJson;
 use super::record::Record;
-use super::{Coordinator, Plan, check_id, id_in_use};
+use super::{Coordinator, Plan, check_id, id_in_use_error};
 
 /// Marks the message of a start, and has the saga's ID.
 const START_HEADER: &str = "althing-saga";
@@ -50,7 +50,7 @@ impl SentStarts {
 
         let start =
             StartMessage { id: id.to_owned(), saga: plan.definition, deadline: record.deadline };
-        let body = serde_json::to_vec(&start).map_err(invalid_json)?;
+        let body = serde_json::to_vec(&start).map_err(invalid_json_error)?;
         let fingerprint = record.fingerprint();
 
         let mut known = self.0.lock();
@@ -61,7 +61,7 @@ impl SentStarts {
         Ok(Message::new(body).header(START_HEADER, id))
     }
 
-    pub(super) fn get(&self, id: &str) -> Option<u64> {
+    pub(super) fn fingerprint_of(&self, id: &str) -> Option<u64> {
         let known = self.0.lock();
         known.newer.get(id).or_else(|| known.older.get(id)).copied()
     }
@@ -74,19 +74,19 @@ impl SentStarts {
 
     /// Fails if this client has sent other steps under the ID.
     pub(super) fn check_same_plan(&self, id: &str, found: &Record) -> Result<(), Error> {
-        let differs = self.get(id).is_some_and(|sent| sent != found.fingerprint());
-        if differs { Err(id_in_use(id)) } else { Ok(()) }
+        let differs = self.fingerprint_of(id).is_some_and(|sent| sent != found.fingerprint());
+        if differs { Err(id_in_use_error(id)) } else { Ok(()) }
     }
 }
 
 impl Coordinator {
-    pub(super) async fn start_from(&self, message: &Message) -> Result<(), Failure> {
+    pub(super) async fn start_from_message(&self, message: &Message) -> Result<(), Failure> {
         let started = async {
             let StartMessage { id, saga, deadline } =
-                serde_json::from_slice(&message.body).map_err(invalid_json)?;
+                serde_json::from_slice(&message.body).map_err(invalid_json_error)?;
             let record = Plan::from(saga).with_trace_of(message).into_record()?;
             let mut record = Record { deadline, ..record };
-            if record.is_late() {
+            if record.is_past_deadline() {
                 record.expire();
             }
             self.create(&id, record).await

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Intervention;
-use super::machines::{Call, Machine};
+use super::machines::{Call, StateMachine};
 use super::status::ExactJson;
 
 /// A sequence or graph of steps that are either all done or all undone.
@@ -175,7 +175,7 @@ impl Workflow {
             (Self::Tcc { reservations, .. }, Operation::Confirm) => &reservations[number].confirm,
             (Self::Tcc { reservations, .. }, _) => &reservations[number].cancel,
         };
-        let due = self.machine().due_calls().into_iter();
+        let due = self.replay_state_machine().due_calls().into_iter();
         due.map(|(operation, number)| (operation, number, &**address(operation, number))).collect()
     }
 
@@ -216,8 +216,9 @@ impl Workflow {
     /// Returns the number of branches that have answered and have no due call, and that of all.
     pub fn progress(&self) -> (usize, usize) {
         let states = self.branch_states();
-        let due =
-            BTreeSet::from_iter(self.machine().due_calls().into_iter().map(|(_, number)| number));
+        let due = BTreeSet::from_iter(
+            self.replay_state_machine().due_calls().into_iter().map(|(_, number)| number),
+        );
         let is_settled = |number: &usize| states[*number].0 != "open" && !due.contains(number);
         ((0..states.len()).filter(is_settled).count(), states.len())
     }
@@ -225,7 +226,7 @@ impl Workflow {
     /// Returns `Some(true)` if all branches are done, `Some(false)` if all are undone, and `None`
     /// while the transaction is unfinished.
     pub fn outcome(&self) -> Option<bool> {
-        self.machine().outcome()
+        self.replay_state_machine().outcome()
     }
 
     /// Former name of [`Self::outcome`].
@@ -234,15 +235,15 @@ impl Workflow {
         self.outcome()
     }
 
-    fn machine(&self) -> Machine {
+    fn replay_state_machine(&self) -> StateMachine {
         match self {
-            Self::Saga { saga, answers, is_cancelled } => Machine::replay_saga(
+            Self::Saga { saga, answers, is_cancelled } => StateMachine::replay_saga(
                 saga.steps.iter().map(|step| &step.after),
                 answers,
                 *is_cancelled,
             ),
             Self::Tcc { reservations, is_confirmed, settled } => {
-                Machine::replay_tcc(reservations.len(), *is_confirmed, settled)
+                StateMachine::replay_tcc(reservations.len(), *is_confirmed, settled)
             }
         }
     }

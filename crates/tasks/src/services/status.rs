@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::from_str;
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::body::{Object, parse_with_rounding};
+use super::body::{RawObject, parse_with_rounding};
 use super::branch::Branch;
 use super::record::{Kind, Record};
 use super::{Reservation, Saga, Step, Transaction, Workflow};
@@ -96,8 +96,8 @@ impl Status {
         let field = if matches!(work, Workflow::Saga { .. }) { "steps" } else { "reservations" };
 
         let rounded = serde_json::to_string(self)?;
-        let mut document: Object<'_> = from_str(&rounded)?;
-        let mut branches: Vec<Object<'_>> = from_str(document[field].get())?;
+        let mut document: RawObject<'_> = from_str(&rounded)?;
+        let mut branches: Vec<RawObject<'_>> = from_str(document[field].get())?;
 
         for (branch, body) in branches.iter_mut().zip(&exact.bodies) {
             branch.insert("body".to_owned(), body);

@@ -63,7 +63,7 @@ impl Store {
             reads: Batcher::new(engine, read_each),
             changes: Batcher::new(engine, write_each),
             creations: Batcher::new(engine, write_each),
-            moves: Batcher::new(engine, move_each).with_linger(ARCHIVE_BATCH_LINGER),
+            moves: Batcher::new(engine, write_archive_batch).with_linger(ARCHIVE_BATCH_LINGER),
         }
     }
 
@@ -94,7 +94,7 @@ impl Store {
 
     /// Like [`Self::load`], in one round trip. Only a record that existed before this call can be
     /// trusted not to be a repeated submission, such as one that a message names.
-    pub(super) async fn load_named(&self, id: &str) -> Result<Option<StoredRecord>, Error> {
+    pub(super) async fn load_existing(&self, id: &str) -> Result<Option<StoredRecord>, Error> {
         let (Some(open), None) =
             tokio::try_join!(self.read(OPEN_PREFIX, id), self.read(ARCHIVE_PREFIX, id))?
         else {
@@ -176,7 +176,7 @@ impl Store {
         let mut lists =
             self.kv.list_names(END_TIMES_PREFIX, &Page::new("", END_TIMES_PAGE_SIZE)).await?;
         lists.retain(|(name, _)| *name < sortable_time(limit));
-        try_join_all(lists.iter().map(|(name, _)| self.prune_list(name, limit))).await?;
+        try_join_all(lists.iter().map(|(name, _)| self.prune_end_time_list(name, limit))).await?;
         Ok(!lists.is_empty())
     }
 
@@ -191,7 +191,7 @@ impl Store {
         self.changes.submit(write, 0).await.map(drop)
     }
 
-    async fn prune_list(&self, name: &str, limit: u64) -> Result<(), Error> {
+    async fn prune_end_time_list(&self, name: &str, limit: u64) -> Result<(), Error> {
         let Some(list) = self.read(END_TIMES_PREFIX, name).await? else { return Ok(()) };
         let ids = String::from_utf8_lossy(&list.value);
         try_join_all(ids.lines().map(|id| self.prune_record(id, limit))).await?;
@@ -213,7 +213,7 @@ impl StoredRecord {
         matches!(self.archive, ArchiveEntry::Has(_))
     }
 
-    pub(super) const fn saved_as(&mut self, revision: u64) {
+    pub(super) const fn set_revision(&mut self, revision: u64) {
         self.revision = Some(revision);
     }
 }
@@ -230,7 +230,7 @@ async fn write_each(engine: Arc<dyn Engine>, writes: Vec<Write>) -> Vec<Result<W
 }
 
 /// Lists the IDs first, so that no crash leaves a record that is never pruned.
-async fn move_each(
+async fn write_archive_batch(
     engine: Arc<dyn Engine>,
     moves: Vec<ArchiveMove>,
 ) -> Vec<Result<Written, Error>> {

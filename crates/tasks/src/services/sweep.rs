@@ -14,15 +14,15 @@ use althing_engine_api::{Error, clock};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-use super::coordinator::Shared;
+use super::coordinator::CoordinatorState;
 use super::metrics;
 use super::post::BatchSender;
 use super::record::{is_undecodable, unix_time};
 use super::store::OPEN_PREFIX;
-use crate::tasks::step::new_turn;
+use crate::tasks::step::new_turn_id;
 
 /// The shortest pause between two passes over the open transactions.
-const PASS_PAUSE: Duration = Duration::from_secs(1);
+const PASS_PAUSE_MIN: Duration = Duration::from_secs(1);
 const PASS_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How much longer than a pass its pause is.
 const PAUSE_TO_PASS_RATIO: u32 = 50;
@@ -33,7 +33,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(300);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Sweep<'a> {
-    pub(super) shared: &'a Shared,
+    pub(super) shared: &'a CoordinatorState,
     /// Sends to the queue of turns.
     pub(super) post: &'a BatchSender,
     pub(super) retention: Duration,
@@ -52,15 +52,15 @@ impl Sweep<'_> {
     pub(super) async fn run(&self) -> Infallible {
         let _gauges = scopeguard::guard((), |()| metrics::record_sagas(None));
         metrics::record_sagas(Some((0, 0)));
-        tokio::join!(self.keep_passing(), self.keep_pruning()).0
+        tokio::join!(self.scan_periodically(), self.prune_periodically()).0
     }
 
-    async fn keep_passing(&self) -> Infallible {
+    async fn scan_periodically(&self) -> Infallible {
         let mut known = HashMap::new();
         let mut last_error = None;
         loop {
             let start = clock::now();
-            let result = self.make_pass(&mut known).await;
+            let result = self.scan_open_records(&mut known).await;
             log_if_new(&mut last_error, result, "cannot examine the open transactions");
 
             let unfinished = known.values().filter(|seen| !seen.is_finished).count();
@@ -69,23 +69,25 @@ impl Sweep<'_> {
                 known.values().map(|seen| seen.failing).sum(),
             )));
             // ZooKeeper lists all keys for each page.
-            sleep((PAUSE_TO_PASS_RATIO * clock::since(start)).clamp(PASS_PAUSE, PASS_PAUSE_MAX))
-                .await;
+            sleep(
+                (PAUSE_TO_PASS_RATIO * clock::since(start)).clamp(PASS_PAUSE_MIN, PASS_PAUSE_MAX),
+            )
+            .await;
         }
     }
 
-    async fn keep_pruning(&self) -> Infallible {
+    async fn prune_periodically(&self) -> Infallible {
         let mut last_error = None;
         loop {
             let result = self.shared.store.prune(self.retention).await;
             if !matches!(result, Ok(true)) {
                 log_if_new(&mut last_error, result.map(drop), "cannot delete old transactions");
-                sleep(PRUNE_INTERVAL.min(self.retention).max(PASS_PAUSE)).await;
+                sleep(PRUNE_INTERVAL.min(self.retention).max(PASS_PAUSE_MIN)).await;
             }
         }
     }
 
-    async fn make_pass(&self, known: &mut HashMap<String, LastSeen>) -> Result<(), Error> {
+    async fn scan_open_records(&self, known: &mut HashMap<String, LastSeen>) -> Result<(), Error> {
         let mut found = HashMap::new();
         let mut result = Ok(());
         let mut page = Page::new("", Page::LIMIT_MAX);
@@ -93,7 +95,7 @@ impl Sweep<'_> {
             let listed = self.shared.store.kv.list_names(OPEN_PREFIX, &page).await?;
 
             let visits =
-                listed.iter().map(|(id, revision)| self.visit(id, *revision, known.get(id)));
+                listed.iter().map(|(id, revision)| self.sweep_if_due(id, *revision, known.get(id)));
             for (seen, (id, _)) in join_all(visits).await.into_iter().zip(&listed) {
                 let seen = seen.map_err(|error| result = Err(error)).ok();
                 found.insert(id.clone(), seen.or_else(|| known.remove(id)).unwrap_or_default());
@@ -108,7 +110,7 @@ impl Sweep<'_> {
         result
     }
 
-    async fn visit(
+    async fn sweep_if_due(
         &self,
         id: &str,
         revision: u64,
@@ -137,7 +139,7 @@ impl Sweep<'_> {
 
     /// Returns the number of its failing calls, or `None` if it is finished.
     async fn sweep_one(&self, id: &str, revision: u64) -> Result<Option<usize>, Error> {
-        let Shared { store, has_older_peer, .. } = self.shared;
+        let CoordinatorState { store, has_older_peer, .. } = self.shared;
         let Some(mut stored) = store.load(id).await? else { return Ok(None) };
 
         let record = &stored.record;
@@ -152,7 +154,7 @@ impl Sweep<'_> {
         }
 
         let is_adopted = record.turn.is_none();
-        let turn = stored.record.turn.get_or_insert_with(new_turn).clone();
+        let turn = stored.record.turn.get_or_insert_with(new_turn_id).clone();
         if !is_adopted || store.save(id, &stored).await?.is_some() {
             self.post.send_turn(id, &turn).await?;
         }

@@ -2,7 +2,7 @@
 
 use althing_client::logging;
 use althing_engine_api::Error;
-use althing_work::queue::retry::{persist, persist_while_full};
+use althing_work::queue::retry::{retry_transient, retry_transient_or_full};
 use althing_work::queue::{Message, Queue};
 use serde::{Deserialize, Serialize};
 
@@ -48,13 +48,15 @@ impl CallTicket {
         let mut message = Message::new(format::encode_call(name, fields)).id(self.message_id());
         message.headers = context.0;
         let message = message.header(TICKET_HEADER, ticket);
-        persist_while_full(|| post.send(queue, message.clone())).await.map(|()| AttemptEvent::Sent)
+        retry_transient_or_full(|| post.send(queue, message.clone()))
+            .await
+            .map(|()| AttemptEvent::Sent)
     }
 
     /// Looks for the message after its time limit.
     pub(super) async fn check_overdue(&self, queue: &Queue) -> Result<AttemptEvent, Error> {
         let id = self.message_id();
-        persist(|| queue.is_unfinished(&id))
+        retry_transient(|| queue.is_unfinished(&id))
             .await
             .map(|is_queued| AttemptEvent::Overdue { is_queued })
     }
@@ -62,7 +64,7 @@ impl CallTicket {
     /// Deletes the message, so that a step does not start long after its saga was undone.
     pub(super) async fn delete_message(&self, queue: &Queue) {
         let id = self.message_id();
-        if let Err(error) = persist(|| queue.cancel(&id)).await {
+        if let Err(error) = retry_transient(|| queue.cancel(&id)).await {
             logging::debug!(%error, id, "cannot withdraw a task");
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use althing_client::logging;
 use althing_engine_api::Error;
-use althing_work::queue::retry::persist_while_full;
+use althing_work::queue::retry::retry_transient_or_full;
 use althing_work::queue::{Message, Queue};
 use althing_work::work::Failure;
 use futures_util::FutureExt as _;
@@ -22,8 +22,8 @@ use tokio::time::timeout;
 use super::FailingCall;
 use super::address::{Address, is_task};
 use super::attempts::{AttemptEvent, Attempts};
-use super::coordinator::Shared;
-use super::http::Http;
+use super::coordinator::CoordinatorState;
+use super::http::HttpCaller;
 use super::machines::Call;
 use super::record::{Record, is_undecodable, unix_time};
 use super::request::Request;
@@ -39,13 +39,14 @@ const BUSY_SERVICE_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::fr
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum events in one write. Each one replays the whole transaction.
 const EVENTS_PER_WRITE_MAX: usize = 32;
-const DONE_BY_HAND: &str = "the step was done by hand, so its service may ignore the undo; settle \
-                            the undo too, or retry this one saga to call the service";
+const DONE_BY_HAND_REASON: &str = "\
+    the step was done by hand, so its service may ignore the undo; settle the undo too, or retry \
+    this one saga to call the service";
 
 /// Handles one message. It is postponed for as long as the transaction has nothing to do.
 pub(super) async fn handle_turn(
-    shared: &Shared,
-    http: &Http,
+    shared: &CoordinatorState,
+    http: &HttpCaller,
     message: &Message,
 ) -> Result<(), Failure> {
     let reply = CallTicket::of_reply(message);
@@ -67,8 +68,8 @@ pub(super) async fn handle_turn(
 
 #[derive(Clone, Copy)]
 struct Turn<'a> {
-    shared: &'a Shared,
-    http: &'a Http,
+    shared: &'a CoordinatorState,
+    http: &'a HttpCaller,
     id: &'a str,
     message: Option<&'a str>,
     /// A random number that tells this turn from other holders of the same message.
@@ -77,7 +78,7 @@ struct Turn<'a> {
 
 /// The calls of a turn. Dropping one aborts it.
 #[derive(Default)]
-struct Calls<'a> {
+struct RunningCalls<'a> {
     running: Vec<(Attempts, BoxFuture<'a, Option<AttemptEvent>>)>,
     busy_until: BusyUntil,
 }
@@ -92,14 +93,14 @@ impl<'a> Turn<'a> {
         self,
         reply: Option<&(CallTicket, StepAnswer)>,
     ) -> Result<Option<Duration>, Error> {
-        let mut found = self.shared.store.load_named(self.id).await?;
+        let mut found = self.shared.store.load_existing(self.id).await?;
         if let Some((ticket, answer)) = reply {
             found = self
                 .update_record(found, |record| self.apply_reply(record, ticket, answer))
                 .await?;
         }
 
-        let mut calls = Calls::default();
+        let mut calls = RunningCalls::default();
         let mut events = Vec::new();
         loop {
             let busy_until = &calls.busy_until;
@@ -117,7 +118,7 @@ impl<'a> Turn<'a> {
             calls.running.retain(|(attempts, _)| due.contains(&attempts.call));
             self.withdraw_tasks(&mut stored.record, &due).await;
             if due.is_empty() && stored.record.is_finished() {
-                return self.finish(stored).await;
+                return self.notify_and_archive(stored).await;
             }
 
             let pause = self.start_calls(&stored.record, &due, &mut calls);
@@ -145,10 +146,10 @@ impl<'a> Turn<'a> {
         let mut http_calls = record.due_calls();
         http_calls.retain(|call| {
             let is_http = !record.address(*call).is_some_and(is_task);
-            is_http && record.attempts_at(*call).until() <= unix_time()
+            is_http && record.attempts_for(*call).wait_end() <= unix_time()
         });
 
-        let mut attempts = record.attempts_at(ticket.call);
+        let mut attempts = record.attempts_for(ticket.call);
         attempts.serial = ticket.serial;
         let is_current = record.run == ticket.run;
         if !is_current || !record.apply_event(attempts, AttemptEvent::Answered(answer.clone())) {
@@ -183,8 +184,9 @@ impl<'a> Turn<'a> {
             record.expire();
             return true;
         }
-        record.track_pivot(self.token, |record, call| earliest_start(record, call, busy_until))
-            || is_changed
+        record.update_pivot_caller(self.token, |record, call| {
+            earliest_start(record, call, busy_until)
+        }) || is_changed
     }
 
     /// Stores a change, and repeats it on the newer record after a conflict.
@@ -200,9 +202,9 @@ impl<'a> Turn<'a> {
                 break;
             }
 
-            if let Some(revision) = persist_while_full(|| store.save(self.id, stored)).await? {
-                stored.saved_as(revision);
-                self.log_trouble(&stored.record, &trouble);
+            if let Some(revision) = retry_transient_or_full(|| store.save(self.id, stored)).await? {
+                stored.set_revision(revision);
+                self.log_failing_call_changes(&stored.record, &trouble);
                 break;
             }
             found = store.load(self.id).await?;
@@ -211,12 +213,12 @@ impl<'a> Turn<'a> {
     }
 
     /// Starts the calls whose time has come. Returns the time until the next, or the deadline.
-    fn start_calls(self, record: &Record, due: &[Call], calls: &mut Calls<'a>) -> Duration {
+    fn start_calls(self, record: &Record, due: &[Call], calls: &mut RunningCalls<'a>) -> Duration {
         let now = unix_time();
-        let mut next = record.cancel_deadline().unwrap_or(Duration::MAX);
+        let mut next = record.effective_deadline().unwrap_or(Duration::MAX);
 
         for call in due {
-            let attempts = record.attempts_at(*call);
+            let attempts = record.attempts_for(*call);
             let start = earliest_start(record, *call, &calls.busy_until);
             if start > now || !record.may_start(self.token, *call) {
                 next = next.min(start);
@@ -237,7 +239,7 @@ impl<'a> Turn<'a> {
         let request = Request::new(self.id, record, attempts.call);
         match address_of(record, attempts.call) {
             _ if record.done_by_hand.contains(&attempts.call.1) => {
-                std::future::ready(failed(DONE_BY_HAND.to_owned())).boxed()
+                std::future::ready(failed(DONE_BY_HAND_REASON.to_owned())).boxed()
             }
             Ok(Address::Http(url)) => self.http.call(url, attempts.call.0, request).boxed(),
             Ok(Address::Task { queue, name }) => {
@@ -264,8 +266,8 @@ impl<'a> Turn<'a> {
         }
     }
 
-    async fn finish(self, stored: &StoredRecord) -> Result<Option<Duration>, Error> {
-        let Shared { store, waiters, has_older_peer, .. } = self.shared;
+    async fn notify_and_archive(self, stored: &StoredRecord) -> Result<Option<Duration>, Error> {
+        let CoordinatorState { store, waiters, has_older_peer, .. } = self.shared;
         waiters.notify(self.id, &stored.record);
 
         if stored.record.stays || has_older_peer.load(Ordering::Relaxed) {
@@ -274,7 +276,7 @@ impl<'a> Turn<'a> {
         Ok(store.archive(self.id, stored).await?.is_none().then_some(Duration::ZERO))
     }
 
-    fn log_trouble(self, record: &Record, before: &[FailingCall]) {
+    fn log_failing_call_changes(self, record: &Record, before: &[FailingCall]) {
         let transaction = self.id;
         let service = |failing: &FailingCall| {
             address_of(record, failing.call()).ok().map(|address| address.service_name())
@@ -296,7 +298,7 @@ impl<'a> Turn<'a> {
     }
 }
 
-impl Calls<'_> {
+impl RunningCalls<'_> {
     /// Waits until a call ends. A cancelled wait loses no event.
     async fn next_events(&mut self) -> Vec<(Attempts, AttemptEvent)> {
         poll_fn(|context| {
@@ -321,7 +323,7 @@ impl Calls<'_> {
 
 /// Returns the earliest Unix time at which a call may start.
 fn earliest_start(record: &Record, call: Call, busy_until: &BusyUntil) -> Duration {
-    record.attempts_at(call).until().max(busy_until.get(&call).copied().unwrap_or_default())
+    record.attempts_for(call).wait_end().max(busy_until.get(&call).copied().unwrap_or_default())
 }
 
 fn address_of(record: &Record, call: Call) -> Result<Address, String> {

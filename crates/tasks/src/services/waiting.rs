@@ -36,10 +36,10 @@ impl Coordinator {
         limit: Duration,
     ) -> Result<Status, Error> {
         let waiter = self.0.waiters.add(id);
-        let run = self.start_run(id, plan).await?;
+        let run = self.start_saga_run(id, plan).await?;
         self.poll_until_finished(&waiter, limit, Some(run))
             .await?
-            .ok_or_else(|| super::unknown_id(id))
+            .ok_or_else(|| super::unknown_id_error(id))
     }
 
     /// Returns the status once the transaction is finished, or after `limit`. It also waits for one
@@ -55,7 +55,7 @@ impl Coordinator {
     }
 
     /// Like [`Self::status`], but fails if the saga is not the one that this client has sent.
-    async fn status_if_own(&self, id: &str) -> Result<Option<Status>, Error> {
+    async fn status_checking_plan(&self, id: &str) -> Result<Option<Status>, Error> {
         let Some(stored) = self.0.store.load(id).await? else { return Ok(None) };
         self.0.sent.check_same_plan(id, &stored.record)?;
         Ok(Some(Status::new(id, &stored.record)))
@@ -85,7 +85,7 @@ impl Coordinator {
                 return Ok(Some(status.clone()));
             }
 
-            let found = self.status_if_own(waiter.id).await;
+            let found = self.status_checking_plan(waiter.id).await;
             let is_final = match &found {
                 Ok(status) => status.as_ref().is_some_and(Status::is_finished),
                 Err(error) => !error.is_transient(),

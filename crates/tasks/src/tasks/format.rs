@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use super::Task;
 use super::finite::RequireFinite;
 
-const TOO_MANY_ARGUMENTS: &str = "too many arguments have no name";
+const TOO_MANY_ARGUMENTS_MESSAGE: &str = "too many arguments have no name";
 
 /// A task whose arguments are not decoded yet.
 #[derive(Deserialize)]
@@ -72,7 +72,7 @@ impl<'de> Deserializer<'de> for UndecodedTask<'de> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> serde_json::Result<V::Value> {
         if !self.args.is_empty() {
-            return Err(Self::Error::custom(TOO_MANY_ARGUMENTS));
+            return Err(Self::Error::custom(TOO_MANY_ARGUMENTS_MESSAGE));
         }
         self.kwargs.deserialize_map(visitor)
     }
@@ -155,7 +155,7 @@ impl<'de, U: MapAccess<'de>, N: MapAccess<'de, Error = U::Error>> MapAccess<'de>
         // A struct skips the value of a position for which it has no field.
         let is_skipped = type_name::<S::Value>() == type_name::<IgnoredAny>();
         match &mut self.unnamed {
-            Some(_) if is_skipped => Err(U::Error::custom(TOO_MANY_ARGUMENTS)),
+            Some(_) if is_skipped => Err(U::Error::custom(TOO_MANY_ARGUMENTS_MESSAGE)),
             Some(unnamed) => unnamed.next_value_seed(seed),
             None => self.named.next_value_seed(seed),
         }

@@ -100,7 +100,7 @@ impl Sending {
     pub fn replacing(self, subject: &str) -> Self {
         let message = self.message.and_then(|message| match message.key {
             None => Ok(message.key(format!("{}:{subject}", self.name)).replacing()),
-            Some(_) => Err(two_keys()),
+            Some(_) => Err(key_and_subject_error()),
         });
         Self { message, ..self }
     }
@@ -108,7 +108,7 @@ impl Sending {
     /// Sets the key. Tasks with the same key run one at a time, in order.
     pub fn key(self, key: impl Into<String>) -> Self {
         let add = |message: Message| {
-            if message.is_replacing() { Err(two_keys()) } else { Ok(message.key(key)) }
+            if message.is_replacing() { Err(key_and_subject_error()) } else { Ok(message.key(key)) }
         };
         Self { message: self.message.and_then(add), ..self }
     }
@@ -129,7 +129,7 @@ impl IntoFuture for Sending {
 }
 
 /// Returns the error for a task with a key and a subject. It would delete other tasks of that key.
-fn two_keys() -> Error {
+fn key_and_subject_error() -> Error {
     Error::new(
         althing_engine_api::ErrorKind::Input,
         "a task has either a key or a subject to replace",

@@ -42,7 +42,7 @@ impl Tasks {
     pub async fn relay_during<T>(self, work: impl Future<Output = T>) -> T {
         tokio::select! {
             result = work => result,
-            never = Box::pin(self.relay()) => match never {},
+            never = Box::pin(self.relay_from_outbox()) => match never {},
         }
     }
 
@@ -57,7 +57,7 @@ impl Tasks {
     }
 
     #[compile_once]
-    async fn relay(&self) -> Infallible {
+    async fn relay_from_outbox(&self) -> Infallible {
         let Ok(outbox) = Outbox::of(&self.client).await else { return pending().await };
         let mut backoff = OUTBOX_SEARCH_PAUSES;
         let mut has_warned = false;

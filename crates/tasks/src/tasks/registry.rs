@@ -7,7 +7,7 @@ use std::time::Duration;
 use althing_client::logging;
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind, clock};
-use althing_work::queue::operating::nearest;
+use althing_work::queue::operating::most_similar_name;
 use althing_work::queue::{Consumer, ConsumerBuilder, Delivery, KnownTasks, Policy};
 use althing_work::work::{Attempt, Consuming, Failure};
 
@@ -102,9 +102,9 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
         let handler = Arc::new(handler);
         let run = move |task, attempt| {
             let handler = handler.clone();
-            step::run(&client, attempt, move |attempt| handler(task, attempt))
+            step::run_and_reply(&client, attempt, move |attempt| handler(task, attempt))
         };
-        consuming.run_admitted(admit, run).await
+        consuming.run_with_admission(admit, run).await
     }
 
     fn admit(&self, delivery: &mut Delivery) -> Result<T, Failure> {
@@ -118,7 +118,7 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
         };
 
         delivery.label_with_task(name.clone());
-        delivery.set_own_rules(task.rules);
+        delivery.set_fallback_policy(task.rules);
         // The engine counts crashes only against the most attempts that any task has.
         if delivery.is_only_attempt() && delivery.attempt() > 1 {
             return Err(Failure::reject("a worker has crashed during the only attempt"));
@@ -128,7 +128,7 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
 
     /// During a deploy, a newer worker knows the task.
     fn postpone_unknown(&self, name: &str) -> Failure {
-        let near = nearest(name, self.tasks.keys().map(|known| &**known));
+        let near = most_similar_name(name, self.tasks.keys().map(|known| &**known));
         let hint = near.map(|near| format!(" (it has `{near}`)")).unwrap_or_default();
         let reason = format!("{UNKNOWN_TASK_REASON} `{}`{hint}", name.escape_debug());
 

@@ -3,10 +3,10 @@
 //! The coordinator has the rules for retries, so each of its messages stands for one attempt.
 
 use althing_client::Client;
-use althing_work::queue::retry::persist_while_full;
+use althing_work::queue::retry::retry_transient_or_full;
 use althing_work::queue::rules::storable_reason;
 use althing_work::queue::{Message, Queue};
-use althing_work::work::{Attempt, Failure, Next};
+use althing_work::work::{Attempt, Failure, FailureAction};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -28,14 +28,14 @@ pub(crate) enum StepAnswer {
 }
 
 /// Runs `handler`. If the task is a step, its message is done once the reply is stored.
-pub(super) fn run<F: Future<Output = Result<(), Failure>>, H: FnOnce(Attempt) -> F>(
+pub(super) fn run_and_reply<F: Future<Output = Result<(), Failure>>, H: FnOnce(Attempt) -> F>(
     client: &Client,
     mut attempt: Attempt,
     handler: H,
 ) -> impl Future<Output = Result<(), Failure>> + use<F, H> {
     let ticket = attempt.message().headers.get(TICKET_HEADER).cloned();
     if ticket.is_some() {
-        attempt.make_step();
+        attempt.mark_as_saga_step();
     }
 
     let step = ticket.map(|ticket| (Queue::new(client, TURNS_QUEUE), ticket, attempt.clone()));
@@ -64,19 +64,19 @@ async fn send_reply(
         // The worker gives an interrupted task back to its queue.
         Err(failure) if attempt.interrupt().ending().is_some() => return Err(failure),
         Err(failure) => match failure.next_action() {
-            Next::Reject => StepAnswer::Refused(storable_reason(&failure)),
-            Next::Retry(_) => StepAnswer::Failed(storable_reason(&failure)),
-            Next::Postpone(_) | Next::Release => return Err(failure),
+            FailureAction::Reject => StepAnswer::Refused(storable_reason(&failure)),
+            FailureAction::Retry(_) => StepAnswer::Failed(storable_reason(&failure)),
+            FailureAction::Postpone(_) | FailureAction::Release => return Err(failure),
         },
     };
 
     let body = serde_json::to_vec(&answer)?;
-    let message = Message::new(body).id(new_turn()).header(TICKET_HEADER, ticket);
-    persist_while_full(|| turns.send(message.clone())).await?;
+    let message = Message::new(body).id(new_turn_id()).header(TICKET_HEADER, ticket);
+    retry_transient_or_full(|| turns.send(message.clone())).await?;
     Ok(())
 }
 
 /// Returns an ID for a message of [`TURNS_QUEUE`].
-pub(crate) fn new_turn() -> String {
+pub(crate) fn new_turn_id() -> String {
     format!("{:016x}", rand::random::<u64>())
 }

@@ -157,15 +157,15 @@ mod mysql {
                     statement: &'static str,
                     parameters: &[Parameter<'_>],
                 ) -> Result<u64, Error> {
-                    let parameters: Vec<_> = parameters.iter().map(value).collect();
-                    self.exec_drop(statement, parameters).await.map_err(convert)?;
+                    let parameters: Vec<_> = parameters.iter().map(to_mysql_value).collect();
+                    self.exec_drop(statement, parameters).await.map_err(convert_error)?;
                     Ok(self.affected_rows())
                 }
 
                 async fn check_in_sync(&mut self) -> Result<(), Error> {
                     let nonce = format!("{:x}", rand::random::<u64>());
                     let row = self.query_first::<Row, _>(format!("SELECT '{nonce}'")).await;
-                    let echo = row.map_err(convert)?.and_then(|row| row.get_opt(0)?.ok());
+                    let echo = row.map_err(convert_error)?.and_then(|row| row.get_opt(0)?.ok());
                     check_echo(&nonce, echo)
                 }
             }
@@ -174,7 +174,7 @@ mod mysql {
 
     executors!(Conn, Transaction<'_>);
 
-    fn value(parameter: &Parameter<'_>) -> Value {
+    fn to_mysql_value(parameter: &Parameter<'_>) -> Value {
         match *parameter {
             Parameter::Text(text) => text.into(),
             Parameter::Bytes(bytes) => bytes.into(),
@@ -182,7 +182,7 @@ mod mysql {
         }
     }
 
-    fn convert(error: mysql_async::Error) -> Error {
+    fn convert_error(error: mysql_async::Error) -> Error {
         match &error {
             mysql_async::Error::Server(reported) => {
                 statement_error(Some(reported.message.clone()), error)
@@ -218,7 +218,7 @@ mod with_sqlx {
                         };
                     }
                     let connection: &mut $connection = self;
-                    Ok(query.execute(connection).await.map_err(convert)?.rows_affected())
+                    Ok(query.execute(connection).await.map_err(convert_error)?.rows_affected())
                 }
 
                 async fn check_in_sync(&mut self) -> Result<(), Error> {
@@ -229,7 +229,7 @@ mod with_sqlx {
                     let nonce = format!("{:x}", rand::random::<u64>());
                     let query = sqlx::raw_sql(AssertSqlSafe(format!("SELECT '{nonce}'")));
                     let connection: &mut $connection = self;
-                    let rows = query.fetch_all(connection).await.map_err(convert)?;
+                    let rows = query.fetch_all(connection).await.map_err(convert_error)?;
                     check_echo(&nonce, rows.first().and_then(|row| row.try_get_unchecked(0).ok()))
                 }
             }
@@ -246,7 +246,7 @@ mod with_sqlx {
         Transaction<'_, sqlx::MySql>, sqlx::MySqlConnection, MySql;
     }
 
-    fn convert(error: sqlx::Error) -> Error {
+    fn convert_error(error: sqlx::Error) -> Error {
         statement_error(
             error.as_database_error().map(|reported| reported.message().to_owned()),
             error,

@@ -42,12 +42,13 @@ impl Inbox {
         message: &Message,
     ) -> Result<bool, Error> {
         let consumer = self.consumer_name()?;
-        let id = id_of(message)?;
+        let id = require_message_id(message)?;
         let parameters = [Parameter::Text(Some(&consumer)), Parameter::Text(Some(id))];
         transaction.check_in_sync().await?;
 
-        Ok(self
-            .is_new_or_count_duplicate(transaction.execute(insert(E::DIALECT), &parameters).await?))
+        Ok(self.is_new_or_count_duplicate(
+            transaction.execute(insert_sql(E::DIALECT), &parameters).await?,
+        ))
     }
 
     /// Like [`Self::accept`], for `rusqlite`.
@@ -61,9 +62,9 @@ impl Inbox {
         message: &Message,
     ) -> Result<bool, Error> {
         let consumer = self.consumer_name()?;
-        let id = id_of(message)?;
+        let id = require_message_id(message)?;
         let parameters = [Parameter::Text(Some(&consumer)), Parameter::Text(Some(id))];
-        let insert = insert(Dialect::Sqlite);
+        let insert = insert_sql(Dialect::Sqlite);
         Ok(self.is_new_or_count_duplicate(super::executor::execute_blocking(
             transaction,
             insert,
@@ -125,13 +126,13 @@ impl Inbox {
             let queue = name.queue();
             let group = Some(name.group());
             let series = Series { queue, group, operation: None, error: None };
-            series.count("messaging.althing.inbox.duplicates", 1);
+            series.increment_counter("messaging.althing.inbox.duplicates", 1);
         }
         inserted > 0
     }
 }
 
-fn id_of(message: &Message) -> Result<&str, Error> {
+fn require_message_id(message: &Message) -> Result<&str, Error> {
     // MySQL would cut a longer ID, and then take another message for a duplicate.
     message.id.as_deref().filter(|id| id.len() <= Message::NAME_BYTES_MAX).ok_or_else(|| {
         Error::new(ErrorKind::Input, "the inbox needs a message with an ID of at most 255 bytes")
@@ -139,7 +140,7 @@ fn id_of(message: &Message) -> Result<&str, Error> {
     })
 }
 
-const fn insert(dialect: Dialect) -> &'static str {
+const fn insert_sql(dialect: Dialect) -> &'static str {
     match dialect {
         Dialect::Postgres => {
             "INSERT INTO althing_inbox (consumer, id) VALUES ($1, $2) ON CONFLICT DO NOTHING"

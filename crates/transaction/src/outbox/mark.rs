@@ -16,7 +16,7 @@ const SLOW_READ_EXCESS: Duration = Duration::from_millis(3);
 const SLOW_READ_PAUSE: (u32, Duration) = (200, Duration::from_secs(5));
 
 #[derive(Default)]
-pub(super) struct ReadMark {
+pub(super) struct IdleReadThrottle {
     newest: i64,
     /// When the last read has ended, and how long it took, if it found nothing.
     empty_read: Option<(Duration, Duration)>,
@@ -25,7 +25,7 @@ pub(super) struct ReadMark {
     probe_took: Duration,
 }
 
-impl ReadMark {
+impl IdleReadThrottle {
     pub(super) fn note_rows(&mut self, rows: &[Pending]) {
         // After a failover, the numbers can start lower.
         self.newest = rows.last().map_or(self.newest, |row| row.sequence);
@@ -39,7 +39,7 @@ impl ReadMark {
     }
 
     /// Makes the relay read everything next.
-    pub(super) const fn expect_rows(&mut self) {
+    pub(super) const fn force_next_read(&mut self) {
         self.empty_read = None;
     }
 

@@ -36,7 +36,7 @@ pub async fn send<E: Executor>(
     message: impl Into<Message>,
 ) -> Result<(), Error> {
     let row = NewRow::new(queue, message.into())?;
-    transaction.execute(NewRow::insert(E::DIALECT), &row.parameters()).await.map(drop)
+    transaction.execute(NewRow::insert_sql(E::DIALECT), &row.parameters()).await.map(drop)
 }
 
 /// Wakes the relays of an outbox in PostgreSQL, and does nothing on other databases.
@@ -64,7 +64,7 @@ pub fn send_blocking(
     message: impl Into<Message>,
 ) -> Result<(), Error> {
     let row = NewRow::new(queue, message.into())?;
-    let insert = NewRow::insert(Dialect::Sqlite);
+    let insert = NewRow::insert_sql(Dialect::Sqlite);
     executor::execute_blocking(transaction, insert, &row.parameters()).map(drop)
 }
 
@@ -148,12 +148,12 @@ impl Outbox {
     #[compile_once]
     pub async fn obstacles(&self) -> Result<Option<BTreeMap<String, String>>, Error> {
         let name = self.table.identify().await?;
-        let client = connect(self.url.clone().only_looking()).await?;
+        let client = connect_as_engine(self.url.clone().only_looking()).await?;
         let mut relays = client.group(&name).members().await?;
 
         for Backlog { queue, .. } in self.backlogs().await? {
             if GroupName::new(&queue, GroupName::DEFAULT).is_ok() {
-                relays.extend(client.group(&relays_of_queue(&name, &queue)).members().await?);
+                relays.extend(client.group(&relay_group_name(&name, &queue)).members().await?);
             }
         }
 
@@ -193,7 +193,7 @@ impl Outbox {
     async fn relay_to(&self, destination: &Client) -> Result<Relay, Error> {
         let name = self.table.identify().await?;
         let guarantees = Queue::new(destination, "outbox").guarantees().await?.clone();
-        let source = connect(self.url.clone()).await?;
+        let source = connect_as_engine(self.url.clone()).await?;
         let relays = source.group(&name);
         Ok(Relay::new(self.table.clone(), source, relays, destination.clone(), guarantees))
     }
@@ -223,7 +223,7 @@ impl Outbox {
         if !self.exists().await? {
             return Ok(None);
         }
-        let relays = client.group(&relays_of_queue(&self.table.identify().await?, queue));
+        let relays = client.group(&relay_group_name(&self.table.identify().await?, queue));
         let guarantees = Queue::new(client, queue).guarantees().await?.clone();
         let table = self.table.clone().for_store(&self.url);
         let relay = Relay::new(table, client.clone(), relays, client.clone(), guarantees);
@@ -232,7 +232,7 @@ impl Outbox {
 }
 
 /// Returns the group of the workers that relay the tasks of their own queue.
-fn relays_of_queue(outbox: &str, queue: &str) -> String {
+fn relay_group_name(outbox: &str, queue: &str) -> String {
     format!("{outbox}/{queue}")
 }
 
@@ -260,7 +260,7 @@ impl<'a> NewRow<'a> {
         Ok(Self { queue, headers: encode_headers(&message), message })
     }
 
-    const fn insert(dialect: Dialect) -> &'static str {
+    const fn insert_sql(dialect: Dialect) -> &'static str {
         match dialect {
             Dialect::Postgres => {
                 "INSERT INTO althing_outbox (queue, body, id, order_key, headers, delay_ms)
@@ -287,6 +287,6 @@ impl<'a> NewRow<'a> {
 }
 
 /// Uses the database of an outbox as an engine.
-async fn connect(url: EngineUrl) -> Result<Client, Error> {
+async fn connect_as_engine(url: EngineUrl) -> Result<Client, Error> {
     Client::connect(url, althing_engines_sql::open).await
 }

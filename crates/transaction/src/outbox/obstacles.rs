@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use althing_client::logging;
-use althing_client::observe::Failing;
+use althing_client::observe::FailingRequestGuard;
 use althing_engine_api::backoff::Backoff;
 use althing_engine_api::{Error, ErrorKind, clock};
 
 /// The first and the longest pause before a queue is tried again.
 const RETRY_PAUSE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 /// After this many rows without a failure, a queue gets batches again.
-const RECOVERY_ROWS: usize = 2000;
+const ROWS_BEFORE_BATCHING: usize = 2000;
 /// Maximum size of the report to other programs.
 const REPORT_BYTES_MAX: usize = 4000;
 
@@ -29,7 +29,7 @@ pub(super) struct BlockedQueues {
 struct BlockedQueue {
     /// `None` while the queue takes rows again.
     reason: Option<String>,
-    failing: Option<Failing>,
+    failing: Option<FailingRequestGuard>,
     pause: Backoff,
     /// When to try again, by [`clock::now`].
     due: Duration,
@@ -72,13 +72,13 @@ impl BlockedQueues {
             logging::warn!(queue, %error, "a queue does not take its rows; retrying");
         }
 
-        obstacle.failing = Some(Failing::new("a queue does not take its rows"));
+        obstacle.failing = Some(FailingRequestGuard::new("a queue does not take its rows"));
         obstacle.due = clock::now() + obstacle.pause.next_pause();
 
         match error.kind() {
             // Nothing was stored.
             ErrorKind::Unreachable => self.outage = Some(error.clone()),
-            _ => obstacle.rows_until_batches = RECOVERY_ROWS,
+            _ => obstacle.rows_until_batches = ROWS_BEFORE_BATCHING,
         }
     }
 

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use althing_client::observe::Failing;
+use althing_client::observe::FailingRequestGuard;
 use althing_client::{Acquire, Client, Group, Guard, logging};
 use althing_engine_api::backoff::Backoff;
 use althing_engine_api::engine::Wakes;
@@ -25,7 +25,7 @@ use althing_work::queue::telemetry::Series;
 use althing_work::queue::{Message, Queue, QueueGuarantees, check_message};
 use tokio::time::{sleep, timeout};
 
-use super::mark::ReadMark;
+use super::mark::IdleReadThrottle;
 use super::obstacles::BlockedQueues;
 
 /// The first pause while the outbox is empty.
@@ -35,9 +35,10 @@ const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duratio
 /// The first and the longest pause after an error.
 const RETRY_PAUSE: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// The interval at which a relay looks for other relays, while it works and while it is idle.
-const SHARE_INTERVAL: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(2));
+const REBALANCE_INTERVALS: (Duration, Duration) =
+    (Duration::from_millis(250), Duration::from_secs(2));
 /// The rows of one turn of a queue that has failed, and the time after which the turn ends.
-const SINGLE_SEND_TURN: (usize, Duration) = (100, Duration::from_millis(250));
+const SINGLE_SEND_LIMITS: (usize, Duration) = (100, Duration::from_millis(250));
 
 /// Moves messages from an outbox to their queues. [`Outbox::relay`](super::Outbox::relay) creates
 /// it. Any number of relays can serve one outbox, and they share its keys.
@@ -56,14 +57,14 @@ pub struct Relay {
 }
 
 /// What a relay remembers from one batch to the next.
-struct Progress {
+struct RelayState {
     /// The pause after the last error. It is zero after a success.
     retry_pause: Backoff,
     /// The queues of the last batch, whose gauges are not zero.
     queues: Vec<String>,
     obstacles: BlockedQueues,
-    mark: ReadMark,
-    failing: Option<Failing>,
+    mark: IdleReadThrottle,
+    failing: Option<FailingRequestGuard>,
 }
 
 type Batch = (Vec<i64>, Vec<Message>);
@@ -111,11 +112,11 @@ impl Relay {
     /// without limit. A row that the destination cannot accept is set aside with the reason.
     #[compile_once]
     pub async fn run(&self) -> Infallible {
-        let mut progress = Progress {
+        let mut progress = RelayState {
             retry_pause: RETRY_PAUSE,
             queues: Vec::new(),
             obstacles: BlockedQueues::default(),
-            mark: ReadMark::default(),
+            mark: IdleReadThrottle::default(),
             failing: None,
         };
 
@@ -124,9 +125,9 @@ impl Relay {
 
         loop {
             // A relay that fails leaves the group, so that the others take over its keys.
-            let Err(error) = self.serve(&mut progress, notifications.as_ref()).await;
+            let Err(error) = self.join_and_relay(&mut progress, notifications.as_ref()).await;
             logging::warn!(%error, hint = error.next_step(), "cannot relay messages; retrying");
-            progress.failing = Some(Failing::new("cannot relay messages"));
+            progress.failing = Some(FailingRequestGuard::new("cannot relay messages"));
             progress.retry_pause.pause().await;
         }
     }
@@ -138,9 +139,9 @@ impl Relay {
         self.source.close().await;
     }
 
-    async fn serve(
+    async fn join_and_relay(
         &self,
-        progress: &mut Progress,
+        progress: &mut RelayState,
         notifications: Option<&Notifications>,
     ) -> Result<Infallible, Error> {
         let has_trigger = self.table.has_trigger().await?;
@@ -163,7 +164,9 @@ impl Relay {
             progress.retry_pause.reset();
             progress.failing = None;
 
-            if clock::since(shared_at) > if is_busy { SHARE_INTERVAL.0 } else { SHARE_INTERVAL.1 } {
+            if clock::since(shared_at)
+                > if is_busy { REBALANCE_INTERVALS.0 } else { REBALANCE_INTERVALS.1 }
+            {
                 let previous =
                     std::mem::replace(&mut share, self.own_share_of_rows(&membership).await?);
                 ahead.take_if(|_| share != previous);
@@ -176,7 +179,7 @@ impl Relay {
             }
 
             if is_busy {
-                progress.mark.expect_rows();
+                progress.mark.force_next_read();
                 pause = FIRST_POLL_PAUSE;
                 continue;
             }
@@ -190,7 +193,7 @@ impl Relay {
             match notifications {
                 Some(notifications) => {
                     if timeout(wait, notifications.next()).await.is_ok() {
-                        progress.mark.expect_rows();
+                        progress.mark.force_next_read();
                     }
                 }
                 None => sleep(wait).await,
@@ -203,9 +206,9 @@ impl Relay {
         &self,
         share: Share,
         ahead: &mut Option<Vec<Pending>>,
-        progress: &mut Progress,
+        progress: &mut RelayState,
     ) -> Result<bool, Error> {
-        let Progress { obstacles, queues, mark, .. } = progress;
+        let RelayState { obstacles, queues, mark, .. } = progress;
         let skipped = obstacles.queues();
         let selection = match &self.only {
             None => Selection::Except(&skipped),
@@ -243,9 +246,9 @@ impl Relay {
 
         for queue in obstacles.due_queues() {
             let rows =
-                self.table.oldest(share, Selection::Only(&queue, SINGLE_SEND_TURN.0)).await?;
+                self.table.oldest(share, Selection::Only(&queue, SINGLE_SEND_LIMITS.0)).await?;
             record_age(&queue, rows.first().map_or(Duration::ZERO, |row| row.age));
-            is_busy |= self.send_each(&queue, rows, obstacles).await?;
+            is_busy |= self.send_one_by_one(&queue, rows, obstacles).await?;
         }
         Ok(is_busy)
     }
@@ -256,7 +259,7 @@ impl Relay {
         obstacles: &mut BlockedQueues,
     ) -> Result<(), Error> {
         let mut relayed = Vec::new();
-        for (queue, (mut sequences, messages)) in self.group_by_queue(rows).await? {
+        for (queue, (mut sequences, messages)) in self.validate_and_group(rows).await? {
             if let Err(error) = Queue::new(&self.destination, &queue).send_all(messages).await {
                 obstacles.record_failure(&queue, &error);
                 sequences = error.stored().iter().map(|index| sequences[*index]).collect();
@@ -277,7 +280,10 @@ impl Relay {
     }
 
     /// Sets invalid rows aside, and returns the numbers and messages of the others by queue.
-    async fn group_by_queue(&self, rows: Vec<Pending>) -> Result<BTreeMap<String, Batch>, Error> {
+    async fn validate_and_group(
+        &self,
+        rows: Vec<Pending>,
+    ) -> Result<BTreeMap<String, Batch>, Error> {
         let mut batches: BTreeMap<String, Batch> = BTreeMap::new();
         for Pending { sequence, content, .. } in rows {
             match content {
@@ -295,8 +301,9 @@ impl Relay {
         Ok(batches)
     }
 
-    /// Sends rows one at a time, up to the first that fails. Returns whether a row went.
-    async fn send_each(
+    /// Sends rows one at a time for a short while, and sets aside those that are refused for good.
+    /// Any other failure ends it. Returns whether a row went.
+    async fn send_one_by_one(
         &self,
         queue: &str,
         rows: Vec<Pending>,
@@ -305,7 +312,7 @@ impl Relay {
         let mut handled = rows.len();
         let start = clock::now();
         let (sequences, messages) =
-            self.group_by_queue(rows).await?.remove(queue).unwrap_or_default();
+            self.validate_and_group(rows).await?.remove(queue).unwrap_or_default();
         handled -= sequences.len();
 
         let mut stored = Vec::new();
@@ -313,11 +320,13 @@ impl Relay {
         for (sequence, message) in sequences.into_iter().zip(messages) {
             match Queue::new(&self.destination, queue).send(message).await {
                 Ok(_) => stored.push(sequence),
-                Err(error) if is_refusal(&error) => self.set_aside(queue, sequence, &error).await?,
+                Err(error) if is_permanent_failure(&error) => {
+                    self.set_aside(queue, sequence, &error).await?
+                }
                 Err(error) => failure = Some(error),
             }
             handled += usize::from(failure.is_none());
-            if failure.is_some() || clock::since(start) > SINGLE_SEND_TURN.1 {
+            if failure.is_some() || clock::since(start) > SINGLE_SEND_LIMITS.1 {
                 break;
             }
         }
@@ -335,23 +344,24 @@ impl Relay {
     async fn set_aside(&self, queue: &str, sequence: i64, error: &Error) -> Result<(), Error> {
         self.table.set_aside(sequence, error.message()).await?;
         logging::warn!(queue, seq = sequence, %error, "a row of the outbox is set aside");
-        series(queue).count("messaging.althing.outbox.refused", 1);
+        metric_series(queue).increment_counter("messaging.althing.outbox.refused", 1);
         Ok(())
     }
 }
 
 /// Returns whether sending the same message again cannot succeed.
-const fn is_refusal(error: &Error) -> bool {
+const fn is_permanent_failure(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Input | ErrorKind::Unsupported)
 }
 
-const fn series(queue: &str) -> Series<'_> {
+const fn metric_series(queue: &str) -> Series<'_> {
     Series { queue, group: None, operation: None, error: None }
 }
 
 fn record_relayed(queue: &str, sequences: &[i64]) {
     if !sequences.is_empty() {
-        series(queue).count("messaging.althing.outbox.relayed", sequences.len() as u64);
+        metric_series(queue)
+            .increment_counter("messaging.althing.outbox.relayed", sequences.len() as u64);
     }
 }
 
@@ -373,5 +383,5 @@ fn record_ages(rows: &[Pending], queues: &mut Vec<String>, skipped: &[&str]) {
 }
 
 fn record_age(queue: &str, age: Duration) {
-    series(queue).set("messaging.althing.outbox.oldest.age", age.as_secs_f64());
+    metric_series(queue).set("messaging.althing.outbox.oldest.age", age.as_secs_f64());
 }

@@ -105,7 +105,7 @@ impl Barrier {
         check_in_sync(connection).await?;
         let mut is_due = true;
         for (insert, must_be_new) in self.inserts(C::DIALECT) {
-            let rows = connection.run(&C::DIALECT.counting_barrier_sql(&insert)).await?;
+            let rows = connection.run(&C::DIALECT.report_inserted_row_sql(&insert)).await?;
             is_due &= C::DIALECT.was_barrier_inserted(&rows) == must_be_new;
         }
         Ok(is_due)

@@ -34,7 +34,7 @@ impl DatabaseBindings {
             return;
         }
 
-        let result = bind(log, database, &self.token).await;
+        let result = ensure_bound(log, database, &self.token).await;
         let before = self.attempts.lock().insert(name.to_owned(), result.is_ok());
         if let (Err(error), None) = (result, before) {
             logging::warn!(%error, "cannot tie the name `{name}` to its database; sweeps retry");
@@ -67,7 +67,11 @@ async fn is_bound_database(
     found.map(Some).map_err(|error| unusable_database_error(database, &error))
 }
 
-async fn bind(log: &dyn DecisionLog, database: &dyn Resolver, token: &str) -> Result<(), Error> {
+async fn ensure_bound(
+    log: &dyn DecisionLog,
+    database: &dyn Resolver,
+    token: &str,
+) -> Result<(), Error> {
     if is_bound_database(log, database).await?.is_some_and(|is_same| is_same || log.is_shared()) {
         return Ok(());
     }

@@ -153,7 +153,7 @@ impl<C: Connection> SqlBranch<C> {
         }
     }
 
-    async fn run_final_statements(&mut self, statements: &str) -> BranchResult {
+    async fn prepare_or_commit(&mut self, statements: &str) -> BranchResult {
         if let Err(error) = self.verify_in_sync_or_discard().await {
             return BranchResult::Refused(C::DIALECT.abort_error(self.inner.name(), &error));
         }
@@ -218,7 +218,7 @@ impl<C: Connection> Participant for SqlBranch<C> {
 
     async fn prepare(&mut self, decider: Option<String>) -> BranchResult {
         if self.is_read_only {
-            return self.run_final_statements(C::DIALECT.end_read_only_sql()).await;
+            return self.prepare_or_commit(C::DIALECT.end_read_only_sql()).await;
         }
 
         if !self.can_prepare() {
@@ -232,12 +232,11 @@ impl<C: Connection> Participant for SqlBranch<C> {
         }
 
         self.id.decider = decider;
-        self.run_final_statements(&C::DIALECT.prepare_sql(&self.id, self.inner.is_dedicated()))
-            .await
+        self.prepare_or_commit(&C::DIALECT.prepare_sql(&self.id, self.inner.is_dedicated())).await
     }
 
     async fn commit_as_last_agent(&mut self) -> BranchResult {
-        self.run_final_statements(
+        self.prepare_or_commit(
             &C::DIALECT.commit_as_last_agent_sql(&self.id, self.inner.is_dedicated()),
         )
         .await

@@ -86,7 +86,7 @@ impl<C: Connection> Database<C> {
         idle_max: usize,
         dial: impl Fn() -> BoxFuture<'static, Result<C, Error>> + Send + Sync + 'static,
     ) -> Result<Self, Error> {
-        let name = check_name(name)?;
+        let name = validate_database_name(name)?;
         let dial = Box::new(dial);
         let idle = Mutex::default();
         let capabilities = Capabilities::default();
@@ -239,7 +239,7 @@ impl<C: Connection> DatabaseState<C> {
         }
 
         let dialed = async {
-            let mut in_flight = self.dial_in_sync().await?;
+            let mut in_flight = self.dial_and_verify().await?;
             let connection = in_flight.connection();
             if self.capabilities.is_dedicated {
                 connection.run(&C::DIALECT.init_dedicated_session_sql()).await.map_err(
@@ -259,7 +259,7 @@ impl<C: Connection> DatabaseState<C> {
     }
 
     /// Gets a connection from the factory. Replaces it once if it is dead or out of sync.
-    async fn dial_in_sync(&self) -> Result<DiscardOnDrop<C>, Error> {
+    async fn dial_and_verify(&self) -> Result<DiscardOnDrop<C>, Error> {
         let mut is_replacement = false;
         loop {
             let mut in_flight = DiscardOnDrop::new((self.dial)().await?);
@@ -290,7 +290,7 @@ impl<C: Connection> DatabaseState<C> {
     /// was fenced. Returns whether it did.
     async fn kill_owning_session(&self, branch: &BranchId) -> bool {
         let Some(select_decider) = C::DIALECT.select_decider_sql(branch) else { return false };
-        let found = self.run(&select_decider).await.unwrap_or_default();
+        let found = self.run_autocommitted(&select_decider).await.unwrap_or_default();
         let Some(session) = found.first().and_then(|row| row.get(1)) else { return false };
         self.run_even_if_blocked(&format!("KILL {session}")).await.is_ok()
     }
@@ -306,7 +306,7 @@ impl<C: Connection> DatabaseState<C> {
         let fence_last_agent = C::DIALECT.fence_last_agent_sql(transaction);
         let find = C::DIALECT.find_marker_sql(markers);
         Ok(!self
-            .run(&C::DIALECT.allow_writes_sql(&format!("{fence_last_agent}; {find}")))
+            .run_autocommitted(&C::DIALECT.allow_writes_sql(&format!("{fence_last_agent}; {find}")))
             .await?
             .is_empty())
     }
@@ -317,7 +317,10 @@ impl<C: Connection> DatabaseState<C> {
         self.overdue.check_not_too_many(C::DIALECT, |query| self.run_even_if_blocked(query)).await
     }
 
-    async fn run(&self, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
+    async fn run_autocommitted(
+        &self,
+        statements: &str,
+    ) -> Result<Vec<Vec<String>>, StatementError> {
         self.check_not_blocked().await?;
         self.run_even_if_blocked(statements).await
     }
@@ -353,7 +356,7 @@ impl<C: Connection> DatabaseState<C> {
 }
 
 /// Validates a database name, which must fit into decision logs and branch names.
-pub(super) fn check_name(name: &str) -> Result<String, Error> {
+pub(super) fn validate_database_name(name: &str) -> Result<String, Error> {
     let is_plain =
         |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"_-".contains(&byte);
     if name.is_empty() || name.len() > 24 || !name.bytes().all(is_plain) {
@@ -466,7 +469,9 @@ impl<C: Connection> Resolver for DatabaseState<C> {
     ) -> Result<Option<DecisionSource>, StatementError> {
         let name = match C::DIALECT.select_decider_sql(branch) {
             // The marker row, written before the prepare, names the decider.
-            Some(select_decider) => self.run(&select_decider).await?.into_iter().flatten().next(),
+            Some(select_decider) => {
+                self.run_autocommitted(&select_decider).await?.into_iter().flatten().next()
+            }
             None => Some(branch.decider.clone().unwrap_or_default()),
         };
         Ok(name.map(|name| {
@@ -507,7 +512,7 @@ impl<C: Connection> Resolver for DatabaseState<C> {
     }
 
     async fn has_any_marker(&self, markers: &[String]) -> Result<bool, StatementError> {
-        Ok(!self.run(&C::DIALECT.find_marker_sql(markers)).await?.is_empty())
+        Ok(!self.run_autocommitted(&C::DIALECT.find_marker_sql(markers)).await?.is_empty())
     }
 
     async fn fence_and_check_any_committed(
@@ -526,11 +531,11 @@ impl<C: Connection> Resolver for DatabaseState<C> {
 
     async fn add_lasting_marker(&self, marker: &str) -> Result<(), StatementError> {
         // A MySQL replica lets a privileged user write.
-        if !self.run(C::DIALECT.is_replica_sql()).await?.is_empty() {
+        if !self.run_autocommitted(C::DIALECT.is_replica_sql()).await?.is_empty() {
             return Err(StatementError { code: None, message: "it is read-only".to_owned() });
         }
         let insert = C::DIALECT.insert_lasting_marker_sql(marker);
-        self.run(&C::DIALECT.allow_writes_sql(&insert)).await.map(drop)
+        self.run_autocommitted(&C::DIALECT.allow_writes_sql(&insert)).await.map(drop)
     }
 
     async fn has_lasting_marker(&self, marker: &str) -> Result<bool, StatementError> {
@@ -540,14 +545,16 @@ impl<C: Connection> Resolver for DatabaseState<C> {
     async fn delete_old_markers(&self, days: u32) -> Result<bool, StatementError> {
         let mut listed = Vec::new();
         if let Some(list) = C::DIALECT.list_old_markers_sql(days) {
-            listed = self.run(&list).await?.concat();
+            listed = self.run_autocommitted(&list).await?.concat();
             if listed.is_empty() {
                 return Ok(false);
             }
         }
 
         let count = self
-            .run(&C::DIALECT.allow_writes_sql(&C::DIALECT.delete_old_markers_sql(days, &listed)))
+            .run_autocommitted(
+                &C::DIALECT.allow_writes_sql(&C::DIALECT.delete_old_markers_sql(days, &listed)),
+            )
             .await?
             .concat();
         Ok(count.first().is_some_and(|count| *count == DELETE_BATCH_SIZE.to_string()))

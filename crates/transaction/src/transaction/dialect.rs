@@ -261,12 +261,12 @@ impl Dialect {
             Self::Sqlite => format!("datetime('now', '{EXTRA_RETENTION_DAYS} days')"),
             Self::MySql => format!("NOW() + INTERVAL {EXTRA_RETENTION_DAYS} DAY"),
         };
-        self.insert_dated_sql(id, &written)
+        self.insert_dated_marker_sql(id, &written)
     }
 
     /// Inserts a marker that no sweep deletes. MySQL's timestamps end in 2038.
     pub(super) fn insert_lasting_marker_sql(self, id: &str) -> String {
-        let insert = |date| self.insert_dated_sql(id, date);
+        let insert = |date| self.insert_dated_marker_sql(id, date);
         match self {
             Self::Postgres => format!("{POSTGRES_DURABLE_WRITE}; {}", insert("'9999-01-01'")),
             Self::MySql => insert("'2038-01-01'"),
@@ -274,7 +274,7 @@ impl Dialect {
         }
     }
 
-    fn insert_dated_sql(self, id: &str, written: &str) -> String {
+    fn insert_dated_marker_sql(self, id: &str, written: &str) -> String {
         let row = format!("INTO {MARKER_TABLE} (id, written) VALUES ('{id}', {written})");
         match self {
             Self::Postgres | Self::Sqlite => format!("INSERT {row} ON CONFLICT DO NOTHING"),
@@ -283,7 +283,7 @@ impl Dialect {
     }
 
     /// Makes the result of `insert_barrier_sql` show whether its row is new.
-    pub(super) fn counting_barrier_sql(self, insert: &str) -> String {
+    pub(super) fn report_inserted_row_sql(self, insert: &str) -> String {
         match self {
             Self::Postgres | Self::Sqlite => format!("{insert} RETURNING id"),
             Self::MySql => format!("{insert}; SELECT ROW_COUNT()"),
@@ -433,12 +433,12 @@ impl Dialect {
 
     /// Converts a failed prepare or commit into an `Aborted` error with a hint.
     pub(super) fn abort_error(self, database: &str, error: &StatementError) -> Error {
-        const ENDED_BY_APPLICATION: &str =
+        const ENDED_BY_APPLICATION_HINT: &str =
             "the transaction was ended by a COMMIT or ROLLBACK from the application";
         let message = format!("{database} could not prepare its branch: {error}");
         let hint = match error.code.as_deref().unwrap_or_default() {
             "25P02" => "an earlier statement failed; check its error",
-            "23502" | "25006" => ENDED_BY_APPLICATION,
+            "23502" | "25006" => ENDED_BY_APPLICATION_HINT,
             SQLSTATE_SESSION_RESET => {
                 "the session was reset by a DISCARD or DEALLOCATE from the application"
             }
@@ -448,7 +448,7 @@ impl Dialect {
             "0A000" => {
                 "a branch can use neither temporary tables nor LISTEN, NOTIFY or cursors WITH HOLD"
             }
-            "1" if error.message.contains("savepoint") => ENDED_BY_APPLICATION,
+            "1" if error.message.contains("savepoint") => ENDED_BY_APPLICATION_HINT,
             "5" => "another connection locked the SQLite file for too long; retry the transaction",
             "42P01" | "1146" => {
                 "the table althing_transactions is missing; reopen the database to create it"

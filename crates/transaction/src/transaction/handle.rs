@@ -96,7 +96,7 @@ impl Transaction {
         &mut self,
         database: &Database<C>,
     ) -> Result<BranchHandle<C>, Error> {
-        self.begin(database, false).await
+        self.begin_and_add_branch(database, false).await
     }
 
     /// Begins a read-only branch, in which the database rejects writes. It needs no disk sync and
@@ -108,7 +108,7 @@ impl Transaction {
         &mut self,
         database: &Database<C>,
     ) -> Result<BranchHandle<C>, Error> {
-        self.begin(database, true).await
+        self.begin_and_add_branch(database, true).await
     }
 
     /// Former name of [`Self::on_read_only`].
@@ -138,7 +138,7 @@ impl Transaction {
         Ok((self.add_participant(one), self.add_participant(other)))
     }
 
-    async fn begin<C: Connection>(
+    async fn begin_and_add_branch<C: Connection>(
         &mut self,
         database: &Database<C>,
         is_read_only: bool,

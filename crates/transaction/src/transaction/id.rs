@@ -13,7 +13,7 @@ use althing_engine_api::{Error, ErrorKind};
 pub struct TransactionId {
     /// The ID of the decision log.
     pub(crate) log_id: u64,
-    /// Chosen randomly each time the log is opened, so that IDs are unique across restarts.
+    /// Has new random bits each time a manager starts or is fenced, so that IDs stay unique.
     pub(crate) run: u64,
     /// Sequence number within the run.
     pub(crate) number: u64,

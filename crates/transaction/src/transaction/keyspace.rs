@@ -13,7 +13,7 @@ use async_trait::async_trait;
 
 use super::branch::{BranchResult, Participant};
 use super::connection::StatementError;
-use super::database::{DecisionSource, Prepared, Resolver, check_name};
+use super::database::{DecisionSource, Prepared, Resolver, validate_database_name};
 use super::dialect::ONE_UNPREPARED_WRITER_HINT;
 use super::id::{BranchId, TransactionId};
 
@@ -48,7 +48,7 @@ impl Keyspace {
     /// `althing/transactions/`.
     #[compile_once]
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
-        let name = check_name(name)?;
+        let name = validate_database_name(name)?;
         let keys = optimistic::OptimisticStore::open(&mut url.parse()?).await?;
         Ok(Self(Arc::new(KeyspaceState { name, keys })))
     }
@@ -234,14 +234,14 @@ impl Resolver for KeyspaceState {
     }
 
     async fn add_lasting_marker(&self, marker: &str) -> Result<(), StatementError> {
-        let written = [(lasting_key(marker), Some(Vec::new()))].into();
+        let written = [(lasting_marker_key(marker), Some(Vec::new()))].into();
         let changes = ReadWriteSet { written, ..ReadWriteSet::default() };
         // Only an earlier attempt with the same marker can conflict.
         self.keys.commit(marker, &changes).await.map(drop).map_err(connection_error)
     }
 
     async fn has_lasting_marker(&self, marker: &str) -> Result<bool, StatementError> {
-        Ok(self.keys.get(&lasting_key(marker)).await.map_err(connection_error)?.0.is_some())
+        Ok(self.keys.get(&lasting_marker_key(marker)).await.map_err(connection_error)?.0.is_some())
     }
 
     async fn delete_old_markers(&self, days: u32) -> Result<bool, StatementError> {
@@ -250,7 +250,7 @@ impl Resolver for KeyspaceState {
 }
 
 /// Every key under `althing/transactions/` expires.
-fn lasting_key(marker: &str) -> String {
+fn lasting_marker_key(marker: &str) -> String {
     format!("althing/bindings/{marker}")
 }
 

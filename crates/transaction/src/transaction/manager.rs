@@ -168,7 +168,7 @@ impl Transactions {
 
     /// Returns the report of the last sweep.
     pub fn last_sweep(&self) -> SweepReport {
-        self.shared.last_sweep_report().clone()
+        self.shared.lock_sweep_report().clone()
     }
 
     /// Former name of [`Self::last_sweep`].
@@ -310,7 +310,7 @@ impl ManagerState {
         }
     }
 
-    pub(super) fn last_sweep_report(&self) -> MutexGuard<'_, SweepReport> {
+    pub(super) fn lock_sweep_report(&self) -> MutexGuard<'_, SweepReport> {
         self.report.lock()
     }
 

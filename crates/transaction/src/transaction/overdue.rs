@@ -12,7 +12,7 @@ use super::{Dialect, StatementError};
 /// Timeout for Althing's own statements. It does not apply to the application's statements.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of overdue statements from which on no more are started.
-const OVERDUE_MAX: usize = 3;
+const OVERDUE_STATEMENTS_MAX: usize = 3;
 
 /// An upper bound of one database's overdue statements.
 #[derive(Debug, Default)]
@@ -38,13 +38,13 @@ impl OverdueStatements {
         dialect: Dialect,
         run: impl FnOnce(&'static str) -> F,
     ) -> Result<(), StatementError> {
-        if self.0.load(Ordering::Relaxed) < OVERDUE_MAX {
+        if self.0.load(Ordering::Relaxed) < OVERDUE_STATEMENTS_MAX {
             return Ok(());
         }
 
         let running = run(list_overdue_sql(dialect)).await?.len();
         self.0.fetch_min(running, Ordering::Relaxed);
-        if running < OVERDUE_MAX {
+        if running < OVERDUE_STATEMENTS_MAX {
             return Ok(());
         }
         let message = format!(

@@ -82,7 +82,7 @@ impl Connection for SqliteConnection {
 
         let statements = statements.to_owned();
         let ran = althing_spawn::blocking_task(move || {
-            let rows = run(&file, &statements);
+            let rows = run_statements(&file, &statements);
             (file, rows)
         });
 
@@ -96,7 +96,7 @@ impl Connection for SqliteConnection {
     }
 }
 
-fn run(file: &File, statements: &str) -> rusqlite::Result<Vec<Vec<String>>> {
+fn run_statements(file: &File, statements: &str) -> rusqlite::Result<Vec<Vec<String>>> {
     let mut rows = Vec::new();
     let mut batch = Batch::new(file, statements);
     while let Some(mut statement) = batch.next()? {

@@ -63,7 +63,7 @@ impl Connection for PgConnection {
             let ends_session = matches!(error.severity(), PgSeverity::Fatal | PgSeverity::Panic);
             (!ends_session).then(|| error.code().to_owned())
         };
-        run::<Postgres, String>(self, statements, code).await
+        run_statements::<Postgres, String>(self, statements, code).await
     }
 
     fn is_closed(&self) -> bool {
@@ -81,7 +81,7 @@ impl Connection for sqlx::MySqlConnection {
             let error = error.try_downcast_ref::<sqlx::mysql::MySqlDatabaseError>()?;
             Some(error.number().to_string())
         };
-        run::<sqlx::MySql, Vec<u8>>(self, statements, code).await
+        run_statements::<sqlx::MySql, Vec<u8>>(self, statements, code).await
     }
 
     fn is_closed(&self) -> bool {
@@ -90,7 +90,7 @@ impl Connection for sqlx::MySqlConnection {
 }
 
 /// Runs statements and decodes each column as text, through the type `T`.
-async fn run<D, T>(
+async fn run_statements<D, T>(
     connection: &mut D::Connection,
     statements: &str,
     code: impl Fn(&dyn DatabaseError) -> Option<String>,

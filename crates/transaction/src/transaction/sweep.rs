@@ -145,7 +145,7 @@ pub(super) async fn sweep(shared: &ManagerState) -> Result<SweepReport, Error> {
 
     *previous = Some(sweep.report.doubts.clone());
     metrics::record_sweep(&sweep.report);
-    *shared.last_sweep_report() = sweep.report.clone();
+    *shared.lock_sweep_report() = sweep.report.clone();
     Ok(sweep.report)
 }
 

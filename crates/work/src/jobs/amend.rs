@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::Job;
 use super::task::index_of;
-use crate::queue::retry::persist;
+use crate::queue::retry::retry_transient;
 use crate::queue::{Queue, Stage};
 
 /// The number of tasks that are deleted at the same time.
@@ -19,14 +19,14 @@ impl<I, O> Job<I, O> {
     /// Deletes the unfinished tasks and keeps the results, for a submission that
     /// [appends](super::Options::appending). Returns the index of its first task.
     #[doc(hidden)]
-    pub async fn reopen(&self) -> Result<u64, Error> {
+    pub async fn reopen_without_unfinished(&self) -> Result<u64, Error> {
         let queue = self.only_queue().await?;
-        persist(|| queue.purge()).await?;
+        retry_transient(|| queue.purge()).await?;
 
-        let sent = persist(|| queue.counts()).await?.sent;
+        let sent = retry_transient(|| queue.counts()).await?.sent;
         if sent > 0 {
             // The last submitter can have died in `withdraw`.
-            persist(|| queue.resume()).await?;
+            retry_transient(|| queue.resume()).await?;
         }
 
         let reopening = self.store.update(|record| {
@@ -43,9 +43,9 @@ impl<I, O> Job<I, O> {
         let queue = self.only_queue().await?;
 
         // An engine also cancels what a worker holds, so none may claim a task meanwhile.
-        persist(|| queue.pause()).await?;
+        retry_transient(|| queue.pause()).await?;
         let withdrawn = delete_waiting(&queue, BTreeSet::from_iter(indices)).await;
-        persist(|| queue.resume()).await?;
+        retry_transient(|| queue.resume()).await?;
         withdrawn
     }
 
@@ -59,7 +59,8 @@ async fn delete_waiting(queue: &Queue, mut indices: BTreeSet<u64>) -> Result<Vec
     for stage in [Stage::Leased, Stage::Dead] {
         let mut after = None;
         loop {
-            let page = persist(|| queue.peek_page(stage, after.as_deref(), usize::MAX)).await?;
+            let page =
+                retry_transient(|| queue.peek_page(stage, after.as_deref(), usize::MAX)).await?;
             let Some(last) = page.last() else { break };
             after = Some(last.cursor.clone());
             for started in &page {
@@ -68,18 +69,18 @@ async fn delete_waiting(queue: &Queue, mut indices: BTreeSet<u64>) -> Result<Vec
         }
     }
 
-    let deletions = stream::iter(indices).map(|index| delete(queue, index));
+    let deletions = stream::iter(indices).map(|index| delete_if_unfinished(queue, index));
     let deleted: Vec<_> =
         deletions.buffer_unordered(CONCURRENT_DELETIONS_MAX).try_collect().await?;
     Ok(deleted.into_iter().flatten().collect())
 }
 
-async fn delete(queue: &Queue, index: u64) -> Result<Option<u64>, Error> {
+async fn delete_if_unfinished(queue: &Queue, index: u64) -> Result<Option<u64>, Error> {
     let id = index.to_string();
 
     // The response to a repeated deletion does not tell whether the task was done.
-    if !persist(|| queue.is_unfinished(&id)).await? {
+    if !retry_transient(|| queue.is_unfinished(&id)).await? {
         return Ok(None);
     }
-    persist(|| queue.cancel(&id)).await.map(|_| Some(index))
+    retry_transient(|| queue.cancel(&id)).await.map(|_| Some(index))
 }

@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::record::{JobStore, Record, RunState};
-use crate::queue::retry::{persist, persist_while_full};
+use crate::queue::retry::{retry_transient, retry_transient_or_full};
 use crate::queue::{Message, Queue};
 
 /// The size of one key's value. It is stored, so it must not change.
 const PART_BYTES: u64 = 512 << 10;
 /// How much longer than a result its parts are kept, because they are written before it.
-const RETENTION_MARGIN: Duration = Duration::from_secs(3600);
+const PART_RETENTION_MARGIN: Duration = Duration::from_secs(3600);
 /// The number of parts that are deleted at the same time.
 const CONCURRENT_DELETIONS_MAX: usize = 16;
 
@@ -58,7 +58,7 @@ impl JobStore {
     #[compile_once]
     pub(super) async fn limits(&self) -> Result<Limits, Error> {
         let queue = Queue::new(&self.client, "jobs");
-        let json_bytes = persist(|| queue.guarantees()).await?.message_bytes_max;
+        let json_bytes = retry_transient(|| queue.guarantees()).await?.message_bytes_max;
         // An engine with smaller messages replicates them, and has a quota that all clients share.
         let attachment_bytes = if json_bytes < 1 << 20 { 8 << 20 } else { 1 << 30 };
         Ok(Limits { json_bytes, attachment_bytes })
@@ -79,7 +79,7 @@ impl JobStore {
         let kv = self.client.kv();
         let first = self.reserve_parts(record.id, bytes.div_ceil(PART_BYTES)).await?;
         let attachment = Attachment { job: record.id, first, bytes };
-        let ttl = record.settings.retention.min(Message::DELAY_MAX) + RETENTION_MARGIN;
+        let ttl = record.settings.retention.min(Message::DELAY_MAX) + PART_RETENTION_MARGIN;
 
         for number in attachment.part_numbers() {
             let mut part =
@@ -88,7 +88,7 @@ impl JobStore {
                 Error::new(ErrorKind::Input, "cannot read the attachment").with_source(error)
             })?;
             let write = Write::put(self.part_key(record.id, number), part).ttl(ttl);
-            persist_while_full(|| kv.write(write.clone())).await?;
+            retry_transient_or_full(|| kv.write(write.clone())).await?;
         }
 
         // A deletion that has started meanwhile has missed the later parts.
@@ -111,7 +111,7 @@ impl JobStore {
             let kv = store.client.kv();
             async move {
                 let gone = || Error::new(ErrorKind::Aborted, "the attachment has expired");
-                Ok(persist(|| kv.get(&key)).await?.ok_or_else(gone)?.value)
+                Ok(retry_transient(|| kv.get(&key)).await?.ok_or_else(gone)?.value)
             }
         };
         stream::iter(attachment.part_numbers()).then(read).boxed()
@@ -123,13 +123,13 @@ impl JobStore {
         self.delete_parts(record.id, 0..count).await?;
         let key = self.counter_key(record.id);
         let kv = self.client.kv();
-        persist(|| kv.delete(&key)).await
+        retry_transient(|| kv.delete(&key)).await
     }
 
     #[compile_once]
     async fn delete_parts(&self, job: u32, numbers: Range<u64>) -> Result<(), Error> {
         let kv = &self.client.kv();
-        let delete = |key: String| async move { persist(|| kv.delete(&key)).await };
+        let delete = |key: String| async move { retry_transient(|| kv.delete(&key)).await };
         let keys = stream::iter(numbers).map(|number| Ok(self.part_key(job, number)));
         keys.try_for_each_concurrent(CONCURRENT_DELETIONS_MAX, delete).await
     }
@@ -148,7 +148,7 @@ impl JobStore {
                 None => write.if_absent(),
             };
 
-            if persist_while_full(|| kv.write(write.clone())).await?.is_some() {
+            if retry_transient_or_full(|| kv.write(write.clone())).await?.is_some() {
                 return Ok(first);
             }
         }
@@ -158,7 +158,7 @@ impl JobStore {
     async fn part_count(&self, job: u32) -> Result<Option<(u64, u64)>, Error> {
         let key = self.counter_key(job);
         let kv = self.client.kv();
-        let Some(entry) = persist(|| kv.get(&key)).await? else { return Ok(None) };
+        let Some(entry) = retry_transient(|| kv.get(&key)).await? else { return Ok(None) };
 
         let count = String::from_utf8_lossy(&entry.value).parse().map_err(|error| {
             Error::new(ErrorKind::Server, format!("the key `{key}` is no number"))

@@ -230,7 +230,7 @@ impl<I, O> fmt::Debug for Job<I, O> {
 /// Returns the name of every job, with a revision that changes when it may have new work.
 pub async fn list(client: &Client) -> Result<Vec<(String, u64)>, Error> {
     let kv = client.kv();
-    let entries = crate::queue::retry::persist(|| kv.list(record::KEY_PREFIX)).await?;
+    let entries = crate::queue::retry::retry_transient(|| kv.list(record::KEY_PREFIX)).await?;
     let named = |entry: Entry| (entry.key[record::KEY_PREFIX.len()..].to_owned(), entry.revision);
     Ok(entries.into_iter().map(named).collect())
 }

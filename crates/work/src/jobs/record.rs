@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Status;
 use super::options::Settings;
-use crate::queue::retry::persist;
+use crate::queue::retry::retry_transient;
 use crate::queue::{GroupName, Queue};
 
 /// The start of every job's key, and of the name of its group of workers.
@@ -127,7 +127,7 @@ impl JobStore {
     {
         let mut results = Vec::new();
         for queue in self.queues(record) {
-            results.push(persist(|| action(&queue)).await?);
+            results.push(retry_transient(|| action(&queue)).await?);
         }
         Ok(results)
     }
@@ -136,7 +136,7 @@ impl JobStore {
     pub(super) async fn read(&self) -> Result<Option<Record>, Error> {
         let key = self.key()?;
         let kv = self.client.kv();
-        let Some(entry) = persist(|| kv.get(&key)).await? else { return Ok(None) };
+        let Some(entry) = retry_transient(|| kv.get(&key)).await? else { return Ok(None) };
         let record: Record = serde_json::from_slice(&entry.value).map_err(|error| {
             Error::new(ErrorKind::Server, format!("the key `{key}` does not describe a job"))
                 .with_source(error)
@@ -152,7 +152,7 @@ impl JobStore {
     /// Writes `record` unless the job has changed since it was read, and updates its revision.
     /// Returns whether the job now is `record`.
     #[compile_once]
-    pub(super) async fn write(&self, record: &mut Record) -> Result<bool, Error> {
+    pub(super) async fn write_if_unchanged(&self, record: &mut Record) -> Result<bool, Error> {
         let value = serde_json::to_vec(record).expect("a record has only string keys");
         let write = match (Write::put(self.key()?, value), record.revision) {
             (write, 0) => write.if_absent(),
@@ -160,7 +160,7 @@ impl JobStore {
         };
         let kv = self.client.kv();
 
-        let revision = match persist(|| kv.write(write.clone())).await? {
+        let revision = match retry_transient(|| kv.write(write.clone())).await? {
             Some(revision) => Some(revision),
             // An earlier attempt without a response may have written it.
             None => {
@@ -184,7 +184,7 @@ impl JobStore {
             }
 
             change(&mut record);
-            if self.write(&mut record).await? {
+            if self.write_if_unchanged(&mut record).await? {
                 return Ok(record);
             }
         }
@@ -192,10 +192,7 @@ impl JobStore {
 
     /// Returns the job with this ID and its status, after halting it if that is due.
     #[compile_once]
-    pub(super) async fn status_after_due_halt(
-        &self,
-        id: u32,
-    ) -> Result<Option<(Record, Status)>, Error> {
+    pub(super) async fn halt_if_due(&self, id: u32) -> Result<Option<(Record, Status)>, Error> {
         loop {
             let Some(mut record) = self.read().await?.filter(|record| record.id == id) else {
                 return Ok(None);
@@ -205,7 +202,7 @@ impl JobStore {
             let Some(control) = record.due_halt(&status) else { return Ok(Some((record, status))) };
 
             record.control = control;
-            self.write(&mut record).await?;
+            self.write_if_unchanged(&mut record).await?;
         }
     }
 
@@ -214,7 +211,7 @@ impl JobStore {
     pub(super) async fn remove(&self, record: &Record) -> Result<(), Error> {
         let delete = Write::delete(self.key()?).if_revision(record.revision);
         let kv = self.client.kv();
-        persist(|| kv.write(delete.clone())).await.map(drop)
+        retry_transient(|| kv.write(delete.clone())).await.map(drop)
     }
 
     #[compile_once]

@@ -13,7 +13,7 @@ use super::record::JobStore;
 use super::task::index_of;
 use super::{Finished, Phase, Results, Status};
 use crate::queue::engine::{BATCH_MESSAGES_MAX, Listing};
-use crate::queue::retry::persist;
+use crate::queue::retry::retry_transient;
 use crate::queue::{Queue, Record};
 
 /// The first and the longest pause while no result is new.
@@ -87,7 +87,7 @@ impl ResultReader {
 
         loop {
             if self.is_final {
-                let record = self.next_final().await?;
+                let record = self.next_merged_by_index().await?;
                 self.next_index += u64::from(record.is_some());
                 if record.is_none() {
                     self.require_not_deleted().await?;
@@ -96,13 +96,13 @@ impl ResultReader {
                 return Ok(record);
             }
 
-            if let Some(record) = self.take_due() {
+            if let Some(record) = self.pop_next_ready() {
                 return Ok(Some(record));
             }
 
             let mut has_new = false;
             for partition in &mut self.partitions {
-                has_new |= partition.read(self.reading).await?;
+                has_new |= partition.read_ahead(self.reading).await?;
             }
             if !has_new {
                 if std::mem::replace(&mut may_have_ended, true) {
@@ -179,7 +179,7 @@ impl ResultReader {
             .with_hint("delete the job, and submit it again"))
     }
 
-    fn take_due(&mut self) -> Option<Record> {
+    fn pop_next_ready(&mut self) -> Option<Record> {
         let is_due = |record: &Record| {
             self.reading == ResultSelection::AsTheyCome
                 || index_of(&record.message) == self.next_index
@@ -191,10 +191,10 @@ impl ResultReader {
     }
 
     /// Merges the partitions by index.
-    async fn next_final(&mut self) -> Result<Option<Record>, Error> {
+    async fn next_merged_by_index(&mut self) -> Result<Option<Record>, Error> {
         for partition in &mut self.partitions {
             if partition.ahead.is_empty() && !partition.is_exhausted {
-                partition.is_exhausted = !partition.read(self.reading).await?;
+                partition.is_exhausted = !partition.read_ahead(self.reading).await?;
             }
         }
         let waiting = self.partitions.iter_mut().filter(|partition| partition.first().is_some());
@@ -216,7 +216,7 @@ impl Partition {
     }
 
     /// Reads the records between the cursor and those read ahead. Returns whether any is new.
-    async fn read(&mut self, reading: ResultSelection) -> Result<bool, Error> {
+    async fn read_ahead(&mut self, reading: ResultSelection) -> Result<bool, Error> {
         let listing = match reading {
             ResultSelection::AsTheyCome => Listing::ResultsByCompletion,
             ResultSelection::InOrder | ResultSelection::SoFar => Listing::ResultsByPosition,
@@ -258,6 +258,6 @@ impl Partition {
 
     #[compile_once]
     async fn list(&self, listing: Listing, limit: usize) -> Result<Vec<Record>, Error> {
-        persist(|| self.queue.list(listing, self.cursor, limit)).await
+        retry_transient(|| self.queue.list_finished(listing, self.cursor, limit)).await
     }
 }

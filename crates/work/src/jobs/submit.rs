@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::Options;
 use super::record::{JobStore, Record, RunState};
 use crate::queue::engine::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX};
-use crate::queue::retry::{persist, persist_while_full};
+use crate::queue::retry::{retry_transient, retry_transient_or_full};
 use crate::queue::{Feature, Message, Queue, check_message};
 
 /// The number of partitions of a job with sticky keys.
@@ -42,7 +42,7 @@ pub(super) async fn submit<I: Serialize, E: From<Error>>(
     options: &Options<I>,
     inputs: impl Stream<Item = Result<I, E>>,
 ) -> Result<Submitted, E> {
-    let record = open(store, options).await?;
+    let record = create_or_resume_job(store, options).await?;
     let guarantees = store.queues(&record)[0].guarantees().await?.clone();
     let known = record.stored;
     let count = if options.appends { known } else { 0 };
@@ -54,7 +54,7 @@ pub(super) async fn submit<I: Serialize, E: From<Error>>(
         store,
         record,
         count,
-        digest: FNV_START,
+        digest: FNV_OFFSET_BASIS,
         partitions,
         bytes: 0,
         on_accepted,
@@ -84,7 +84,8 @@ pub(super) async fn submit<I: Serialize, E: From<Error>>(
             let message = Message::new(body).id(submission.count.to_string());
             check_message(&guarantees, &message)?;
 
-            let key = options.sticky_key.as_ref().map(|key| fnv_hash(FNV_START, &key(&input)));
+            let key =
+                options.sticky_key.as_ref().map(|key| fnv_hash(FNV_OFFSET_BASIS, &key(&input)));
             submission.push(key.map_or(0, partition_of), message).await?;
         }
         submission.flush().await?;
@@ -95,7 +96,7 @@ pub(super) async fn submit<I: Serialize, E: From<Error>>(
 }
 
 /// Creates the job, or checks that the existing one does the same.
-async fn open<I>(store: &JobStore, options: &Options<I>) -> Result<Record, Error> {
+async fn create_or_resume_job<I>(store: &JobStore, options: &Options<I>) -> Result<Record, Error> {
     let partitions = if options.sticky_key.is_some() { STICKY_PARTITIONS } else { 1 };
     let new = Record {
         id: rand::random(),
@@ -104,7 +105,7 @@ async fn open<I>(store: &JobStore, options: &Options<I>) -> Result<Record, Error
         control: RunState::Open,
         stored: 0,
         announced: 0,
-        digest: FNV_START,
+        digest: FNV_OFFSET_BASIS,
         is_complete: false,
         continued_at: (0, 0),
         revision: 0,
@@ -112,13 +113,13 @@ async fn open<I>(store: &JobStore, options: &Options<I>) -> Result<Record, Error
 
     let found = store.read().await?;
     let queue = &store.queues(&new)[0];
-    persist(|| queue.guarantees()).await?.require(Feature::Results)?;
+    retry_transient(|| queue.guarantees()).await?.require(Feature::Results)?;
     let Some(found) = found else {
         let mut record = new;
-        return if store.write(&mut record).await? {
+        return if store.write_if_unchanged(&mut record).await? {
             Ok(record)
         } else {
-            Err(second_submitter(store))
+            Err(concurrent_submit_error(store))
         };
     };
 
@@ -177,7 +178,11 @@ impl Partition {
             }
         };
 
-        if waits_for_room { persist_while_full(request).await } else { persist(request).await }?;
+        if waits_for_room {
+            retry_transient_or_full(request).await
+        } else {
+            retry_transient(request).await
+        }?;
         *self = Self { stored: stored + unsent.len() as u64, ..Self::default() };
         Ok(())
     }
@@ -235,7 +240,7 @@ impl Submission<'_> {
         loop {
             let mut record =
                 Record { stored, announced, digest, is_complete, ..self.record.clone() };
-            let is_written = match self.store.write(&mut record).await {
+            let is_written = match self.store.write_if_unchanged(&mut record).await {
                 // Each try has waited for a while.
                 Err(error) if error.is_full() && self.waits_for_room => continue,
                 written => written?,
@@ -258,7 +263,7 @@ impl Submission<'_> {
             }
 
             if (found.announced, found.digest) != (self.record.announced, self.record.digest) {
-                return Err(second_submitter(self.store));
+                return Err(concurrent_submit_error(self.store));
             }
 
             // Only a halt or a retry came between.
@@ -276,12 +281,12 @@ fn conflict_error(store: &JobStore, difference: &str) -> Error {
         .with_hint(CONFLICT_HINT)
 }
 
-fn second_submitter(store: &JobStore) -> Error {
+fn concurrent_submit_error(store: &JobStore) -> Error {
     Error::new(ErrorKind::Busy, format!("another client is submitting the job `{}`", store.name()))
         .with_hint("wait until it has ended, or use another name")
 }
 
-const FNV_START: u64 = 0xcbf2_9ce4_8422_2325;
+const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 
 /// Continues an FNV-1a hash. It is stored, so it must not depend on the build.
 fn fnv_hash(state: u64, bytes: &[u8]) -> u64 {
@@ -301,6 +306,6 @@ mod tests {
 
     #[test]
     fn the_stored_hash_never_changes() {
-        assert_eq!(fnv_hash(fnv_hash(FNV_START, b"foo"), b"bar"), 0x8594_4171_f739_67e8);
+        assert_eq!(fnv_hash(fnv_hash(FNV_OFFSET_BASIS, b"foo"), b"bar"), 0x8594_4171_f739_67e8);
     }
 }

@@ -57,11 +57,11 @@ impl<I> Task<I> {
 pub struct Failed<O> {
     pub(super) reason: String,
     pub(super) output: Option<O>,
-    pub(super) next: Next,
+    pub(super) next: FailureAction,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Next {
+pub(super) enum FailureAction {
     Fail,
     HandBack,
     Postpone(Duration),
@@ -72,38 +72,38 @@ pub(super) enum Next {
 impl<O> Failed<O> {
     /// Creates a failure that keeps an output, such as what a failed command has printed.
     pub fn with_output(reason: impl fmt::Display, output: O) -> Self {
-        Self { reason: reason.to_string(), output: Some(output), next: Next::Fail }
+        Self { reason: reason.to_string(), output: Some(output), next: FailureAction::Fail }
     }
 
     /// Says that this worker cannot run the job's tasks. The task is open again, without counting
     /// an attempt. The worker finishes its other tasks, and then fails with this reason and
     /// [`ErrorKind::Unsupported`], unless it is stopping anyway.
     pub fn hand_back(reason: impl fmt::Display) -> Self {
-        Self { reason: reason.to_string(), output: None, next: Next::HandBack }
+        Self { reason: reason.to_string(), output: None, next: FailureAction::HandBack }
     }
 
     /// Says that this worker cannot run this task now. It is open again after `delay`, without
     /// counting an attempt, and the worker goes on.
     pub fn postpone(delay: Duration, reason: impl fmt::Display) -> Self {
-        Self { reason: reason.to_string(), output: None, next: Next::Postpone(delay) }
+        Self { reason: reason.to_string(), output: None, next: FailureAction::Postpone(delay) }
     }
 
     /// Like [`Self::postpone`], and the task keeps its place.
     #[doc(hidden)]
     pub const fn release() -> Self {
-        Self { reason: String::new(), output: None, next: Next::Release }
+        Self { reason: String::new(), output: None, next: FailureAction::Release }
     }
 
     /// Says that the process which ran the task for this worker has died. That counts an attempt.
     #[doc(hidden)]
     pub fn crash(reason: impl fmt::Display) -> Self {
-        Self { reason: reason.to_string(), output: None, next: Next::Crash }
+        Self { reason: reason.to_string(), output: None, next: FailureAction::Crash }
     }
 }
 
 impl<O, E: fmt::Display> From<E> for Failed<O> {
     fn from(error: E) -> Self {
-        Self { reason: format!("{error:#}"), output: None, next: Next::Fail }
+        Self { reason: format!("{error:#}"), output: None, next: FailureAction::Fail }
     }
 }
 

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use super::Job;
 use super::record::JobStore;
 use super::task::{decode, index_of};
-use crate::queue::retry::persist;
+use crate::queue::retry::retry_transient;
 use crate::queue::{Message, Stage};
 
 impl<I: DeserializeOwned, O> Job<I, O> {
@@ -32,14 +32,15 @@ async fn for_each_message(
 ) -> Result<(), Error> {
     for queue in store.queues(&store.read_existing().await?) {
         // A partition that has got no task has no queue to look into.
-        if persist(|| queue.counts()).await?.sent == 0 {
+        if retry_transient(|| queue.counts()).await?.sent == 0 {
             continue;
         }
 
         for stage in [Stage::Delayed, Stage::Ready, Stage::Leased] {
             let mut after = None;
             loop {
-                let page = persist(|| queue.peek_page(stage, after.as_deref(), usize::MAX)).await?;
+                let page = retry_transient(|| queue.peek_page(stage, after.as_deref(), usize::MAX))
+                    .await?;
                 let Some(last) = page.last() else { break };
                 after = Some(last.cursor.clone());
                 page.iter().try_for_each(|task| visit(&task.message))?;

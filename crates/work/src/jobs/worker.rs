@@ -24,21 +24,21 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{sleep, timeout};
 
 use super::record::{JobStore, Record, RunState};
-use super::task::{Next, decode, index_of};
+use super::task::{FailureAction, decode, index_of};
 use super::{Crashes, Failed, Slots, Task};
-use crate::queue::retry::{RecentDenials, persist};
+use crate::queue::retry::{RecentDenials, retry_transient};
 use crate::queue::{Consumer, Delivery, Settled};
 use crate::work::roster::{Membership, Source};
 use crate::work::{
-    self, AttemptEnd, AttemptLimits, Ending, Interrupt, Run, spawn_aborting_on_drop,
+    self, AttemptEnd, AttemptLimits, Ending, Interrupt, SourceRunner, spawn_aborting_on_drop,
 };
 
 /// The number of workers that a task may kill before it fails.
 const CRASHES_PER_TASK_MAX: u32 = 3;
 /// The limit in the engine for a worker that counts its [`Crashes`] itself. No task reaches it.
-const UNCOUNTED_ATTEMPTS_MAX: u32 = 1_000_000;
+const UNLIMITED_ATTEMPTS: u32 = 1_000_000;
 /// The first and the longest interval at which a worker reads the state of its job.
-const CHECK_INTERVAL: (Duration, Duration) =
+const STATE_POLL_INTERVALS: (Duration, Duration) =
     (Duration::from_millis(20), Duration::from_millis(500));
 /// The longest such interval for a job that can halt.
 const HALT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -51,7 +51,7 @@ const CHECKED_PREDECESSORS_MAX: usize = 16;
 /// How long the results of short tasks gather, so that they share one sync of the engine.
 const RESULT_BATCH_WINDOW: Duration = Duration::from_millis(20);
 /// A larger result keeps its slot until it is stored, which bounds the memory of a worker.
-const DETACHED_BYTES_MAX: usize = 16 << 10;
+const UNAWAITED_RESULT_BYTES_MAX: usize = 16 << 10;
 
 /// The settings of a worker. [`Job::worker`](super::Job::worker) creates it.
 #[derive(Debug)]
@@ -107,7 +107,7 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
 
     /// Fails a task only for the `crashes` that it reports, and never for lost leases.
     #[doc(hidden)]
-    pub fn counting(self, crashes: Option<Arc<Crashes>>) -> Self {
+    pub fn with_crash_counter(self, crashes: Option<Arc<Crashes>>) -> Self {
         Self { crashes, ..self }
     }
 
@@ -167,7 +167,7 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
     {
         let mut stop = pin!(stop);
         let source = tokio::select! {
-            source = self.begin() => source?,
+            source = self.wait_and_open_source() => source?,
             () = &mut stop => None,
             () = self.worker.slots.draining() => None,
         };
@@ -189,7 +189,7 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
         };
 
         let result = {
-            let mut serving = pin!(run.serve(&store.client, stop, source.offers(), start));
+            let mut serving = pin!(run.serve(&store.client, stop, source.claimed_tasks(), start));
             tokio::select! {
                 result = &mut serving => result,
                 result = source.follow_job_state() => {
@@ -206,14 +206,14 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
     }
 
     /// Waits for the job and for the one before it. Returns `None` if there is nothing to do.
-    async fn begin(&self) -> Result<Option<JobSource>, Error> {
-        let mut backoff = Backoff::new(CHECK_INTERVAL.0 / 4, CHECK_INTERVAL.1);
+    async fn wait_and_open_source(&self) -> Result<Option<JobSource>, Error> {
+        let mut backoff = Backoff::new(STATE_POLL_INTERVALS.0 / 4, STATE_POLL_INTERVALS.1);
         let record = loop {
             match self.store.read().await? {
                 found if self.id.is_some() && self.id != found.as_ref().map(|record| record.id) => {
                     return Ok(None);
                 }
-                Some(found) => match self.store.status_after_due_halt(found.id).await? {
+                Some(found) => match self.store.halt_if_due(found.id).await? {
                     Some((_, status)) if status.phase.has_stopped() => return Ok(None),
                     Some((record, _))
                         if may_start(&self.store, record.settings.after.clone()).await? =>
@@ -228,20 +228,19 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
         };
 
         let crashes = self.crashes.clone();
-        let attempts =
-            if crashes.is_some() { UNCOUNTED_ATTEMPTS_MAX } else { CRASHES_PER_TASK_MAX };
+        let attempts = if crashes.is_some() { UNLIMITED_ATTEMPTS } else { CRASHES_PER_TASK_MAX };
         let mut consumers = Vec::new();
         for queue in self.store.queues(&record) {
             let builder = queue.consumer().lease(record.settings.lease).attempts(attempts);
             let builder = builder.retention(record.settings.retention).for_job(RESULT_BATCH_WINDOW);
-            consumers.push(persist(|| builder.clone().start()).await?);
+            consumers.push(retry_transient(|| builder.clone().start()).await?);
         }
 
         let owned = watch::Sender::new(if consumers.len() == 1 { vec![0] } else { Vec::new() });
         let control = watch::Sender::new((record.revision, record.control));
         let store = self.store.clone();
         let listed = Source { id: Some(record.id), ..Source::new("job", store.name().to_owned()) };
-        let run = Run::new(&self.worker, listed);
+        let run = SourceRunner::new(&self.worker, listed);
         let refusal = watch::Sender::new(None);
 
         let job = Arc::new(RunningJob { store, record, control, refusal, run, crashes });
@@ -297,7 +296,7 @@ struct RunningJob {
     control: watch::Sender<(u64, RunState)>,
     /// Why a task was handed back.
     refusal: watch::Sender<Option<String>>,
-    run: Arc<Run>,
+    run: Arc<SourceRunner>,
     crashes: Option<Arc<Crashes>>,
 }
 
@@ -306,19 +305,23 @@ impl JobSource {
     #[compile_once]
     async fn follow_job_state(&self) -> Result<(), Error> {
         let mut denials = RecentDenials::default();
-        while denials.tolerate(self.watch(&self.job.run.worker.machine).await).await?.is_none() {}
+        while denials
+            .pause_if_refused(self.poll_job_state(&self.job.run.worker.machine).await)
+            .await?
+            .is_none()
+        {}
         Ok(())
     }
 
-    async fn watch(&self, machine: &str) -> Result<(), Error> {
+    async fn poll_job_state(&self, machine: &str) -> Result<(), Error> {
         let RunningJob { store, record: first, control, .. } = &*self.job;
-        let mut backoff = Backoff::new(CHECK_INTERVAL.0, CHECK_INTERVAL.1);
+        let mut backoff = Backoff::new(STATE_POLL_INTERVALS.0, STATE_POLL_INTERVALS.1);
         let mut membership = None;
         let mut previous = None;
 
         loop {
             // This also sees the failures that no worker stores, and those before the last input.
-            let Some((record, status)) = store.status_after_due_halt(first.id).await? else {
+            let Some((record, status)) = store.halt_if_due(first.id).await? else {
                 return Ok(());
             };
             self.job.publish_run_state(&record);
@@ -328,7 +331,7 @@ impl JobSource {
             }
 
             if record.partitions > 1 {
-                self.share_partitions(machine, &mut membership).await?;
+                self.rebalance_partitions(machine, &mut membership).await?;
             }
 
             // The end is near if nothing is open and tasks still finish.
@@ -343,21 +346,22 @@ impl JobSource {
     }
 
     /// Assigns the partitions to the live machines by consistent hashing.
-    async fn share_partitions(
+    async fn rebalance_partitions(
         &self,
         machine: &str,
         membership: &mut Option<Guard>,
     ) -> Result<(), Error> {
         let workers = self.job.store.worker_group();
         let lease = self.job.record.settings.lease;
-        let mut members = persist(|| workers.members()).await?;
+        let mut members = retry_transient(|| workers.members()).await?;
 
         if membership
             .as_ref()
             .is_none_or(|own| members.iter().all(|member| member.token != own.token()))
         {
-            *membership = Some(persist(|| workers.join(machine).lease(lease).into_future()).await?);
-            members = persist(|| workers.members()).await?;
+            *membership =
+                Some(retry_transient(|| workers.join(machine).lease(lease).into_future()).await?);
+            members = retry_transient(|| workers.members()).await?;
         }
 
         let names =
@@ -375,9 +379,9 @@ impl JobSource {
     }
 
     /// Offers tasks until one is handed back.
-    fn offers(&self) -> BoxStream<'_, Result<ClaimedTask, Error>> {
+    fn claimed_tasks(&self) -> BoxStream<'_, Result<ClaimedTask, Error>> {
         let next = move |mut partition| async move {
-            self.next_offer(&mut partition).await.map(|offer| Some((offer, partition)))
+            self.claim_next_task(&mut partition).await.map(|offer| Some((offer, partition)))
         };
         let mut refusal = self.job.refusal.subscribe();
         let refused = async move { drop(refusal.wait_for(Option::is_some).await) };
@@ -388,7 +392,7 @@ impl JobSource {
     ///
     /// A crash costs every running task an attempt. A task on its last attempt therefore runs
     /// alone, so that only an input that kills workers fails for it.
-    async fn next_offer(&self, partition: &mut usize) -> Result<ClaimedTask, Error> {
+    async fn claim_next_task(&self, partition: &mut usize) -> Result<ClaimedTask, Error> {
         let slots = &self.job.run.worker.slots;
         let mut control = self.job.control.subscribe();
         let mut denials = RecentDenials::default();
@@ -412,13 +416,13 @@ impl JobSource {
                 continue;
             };
 
-            let Some(mut delivery) = denials.tolerate(delivery).await? else { continue };
+            let Some(mut delivery) = denials.pause_if_refused(delivery).await? else { continue };
             delivery.release_on_drop();
 
             wanted = if self.job.is_last_attempt(&delivery) { slots.count } else { 1 };
             let permit = match reserved {
                 Some(mut all) => all.split(wanted as usize),
-                None => slots.take(wanted).await,
+                None => slots.acquire_or_time_out(wanted).await,
             };
 
             match permit.filter(|_| control.borrow().1 == RunState::Open) {
@@ -457,7 +461,7 @@ impl JobSource {
             *turn += 1;
             // The claims of a distant engine can take longer than the first wait.
             if turn.is_multiple_of(owned.len()) {
-                wait = (wait * 2).min(CHECK_INTERVAL.1);
+                wait = (wait * 2).min(STATE_POLL_INTERVALS.1);
             }
         }
     }
@@ -507,19 +511,19 @@ impl RunningJob {
         };
 
         match result {
-            Err(Failed { reason, next: Next::HandBack, .. }) => {
+            Err(Failed { reason, next: FailureAction::HandBack, .. }) => {
                 self.refusal.send_modify(|first| _ = first.get_or_insert(reason));
             }
-            Err(Failed { reason, next: Next::Postpone(delay), .. }) => {
+            Err(Failed { reason, next: FailureAction::Postpone(delay), .. }) => {
                 delivery.postpone(delay, reason).detach()
             }
-            Err(Failed { next: Next::Release, .. }) => delivery.release().detach(),
-            Err(Failed { reason, next: Next::Crash, .. }) => {
-                self.count_crash(delivery, reason).detach()
+            Err(Failed { next: FailureAction::Release, .. }) => delivery.release().detach(),
+            Err(Failed { reason, next: FailureAction::Crash, .. }) => {
+                self.settle_crashed_attempt(delivery, reason).detach()
             }
             result => tokio::select! {
                 biased;
-                () = self.finish(delivery, result) => {}
+                () = self.settle_and_apply_halt(delivery, result) => {}
                 () = self.run.interrupted() => {}
             },
         }
@@ -535,7 +539,7 @@ impl RunningJob {
         }
     }
 
-    fn count_crash(&self, delivery: Delivery, reason: String) -> Settled {
+    fn settle_crashed_attempt(&self, delivery: Delivery, reason: String) -> Settled {
         let index = index_of(delivery.message());
         match &self.crashes {
             Some(crashes) if self.is_last_attempt(&delivery) => {
@@ -549,12 +553,16 @@ impl RunningJob {
     }
 
     /// Stores a result, and waits for that if the next task depends on it.
-    async fn finish<O: Serialize>(&self, delivery: Delivery, result: Result<O, Failed<O>>) {
+    async fn settle_and_apply_halt<O: Serialize>(
+        &self,
+        delivery: Delivery,
+        result: Result<O, Failed<O>>,
+    ) {
         let halt = self.record.settings.halt.filter(|halt| halt.counts_outcome(result.is_err()));
         let must_be_stored = halt.is_some() || self.is_last_attempt(&delivery);
         let (settled, bytes) = store_result(delivery, result);
 
-        if !must_be_stored && bytes <= DETACHED_BYTES_MAX {
+        if !must_be_stored && bytes <= UNAWAITED_RESULT_BYTES_MAX {
             return settled.detach();
         }
 
@@ -562,7 +570,7 @@ impl RunningJob {
         let _ = settled.await;
 
         if halt.is_some()
-            && let Ok(Some((record, _))) = self.store.status_after_due_halt(self.record.id).await
+            && let Ok(Some((record, _))) = self.store.halt_if_due(self.record.id).await
         {
             self.publish_run_state(&record);
         }

@@ -188,7 +188,12 @@ impl ConsumerBuilder {
 
         let subscribed = source.subscribe().await?;
         let client = queue.client.clone();
-        althing_spawn::task(tasks::run(source, subscribed, queue, job_linger.unwrap_or_default()));
+        althing_spawn::task(tasks::run_consumer_loops(
+            source,
+            subscribed,
+            queue,
+            job_linger.unwrap_or_default(),
+        ));
         Ok(Consumer::new(client, inventory))
     }
 }

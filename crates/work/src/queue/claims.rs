@@ -23,7 +23,7 @@ use super::telemetry;
 const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// For an engine whose claims block. A claim blocks for at most the first time if a queue of lower
 /// priority waits behind it. After an empty claim, the group counts as empty for the second time.
-const PRIORITY_TIMES: (Duration, Duration) =
+const PRIORITY_CLAIM_TIMINGS: (Duration, Duration) =
     (Duration::from_millis(50), Duration::from_millis(500));
 /// The time that a broker gets to finish deleting a group, before it is created again.
 const GROUP_DELETION_WAIT: Duration = Duration::from_secs(1);
@@ -57,8 +57,8 @@ enum NextAction {
 impl Claimer {
     pub(super) async fn subscribe(&self) -> Result<ActiveSubscription, Error> {
         let ConsumerState { name, settings, .. } = &*self.inventory;
-        if self.reads_policy() {
-            self.read_policy().await?;
+        if self.follows_policy() {
+            self.refresh_policy().await?;
         }
 
         let (rules, isolates) =
@@ -72,7 +72,7 @@ impl Claimer {
     }
 
     /// Like [`Self::subscribe`], until it succeeds.
-    pub(super) async fn subscribe_again(&self) -> ActiveSubscription {
+    pub(super) async fn subscribe_with_retries(&self) -> ActiveSubscription {
         let mut failures = ConsecutiveFailures::default();
         loop {
             match self.subscribe().await {
@@ -86,7 +86,7 @@ impl Claimer {
     /// Claims on demand. Returns when it needs a new subscription and holds no message.
     ///
     /// A claim is never cancelled, because its messages would wait for their lease.
-    pub(super) async fn claim(&self, subscribed: &ActiveSubscription, wait: Duration) {
+    pub(super) async fn run_claim_loop(&self, subscribed: &ActiveSubscription, wait: Duration) {
         let inventory = &self.inventory;
         let ActiveSubscription { engine, isolates, .. } = subscribed;
         let prefetch_max = inventory.settings.prefetch_max;
@@ -95,7 +95,7 @@ impl Claimer {
         let mut is_stale = false;
 
         loop {
-            self.wait_for_pace().await;
+            self.wait_for_rate_limit().await;
 
             let demand = |state: &mut State| {
                 let is_outdated = is_stale || must_isolate(state) != *isolates;
@@ -108,8 +108,8 @@ impl Claimer {
             let NextAction::Claim(limit) = inventory.wait_until(demand).await else { return };
 
             // The policy can have changed during long work.
-            if self.reads_policy() && clock::since(checked) > 2 * GROUP_CHECK_INTERVAL {
-                let _ = self.read_policy().await;
+            if self.follows_policy() && clock::since(checked) > 2 * GROUP_CHECK_INTERVAL {
+                let _ = self.refresh_policy().await;
             }
 
             let options =
@@ -119,7 +119,7 @@ impl Claimer {
             let idle = matches!(found, Ok(0)).then(|| engine.idle(options)).flatten();
             let empty_until = match (&found, &idle) {
                 (_, Some(_)) => Duration::MAX,
-                (Ok(0), None) => clock::now() + PRIORITY_TIMES.1,
+                (Ok(0), None) => clock::now() + PRIORITY_CLAIM_TIMINGS.1,
                 _ => Duration::ZERO,
             };
             inventory.update(|state| {
@@ -127,7 +127,7 @@ impl Claimer {
                 state.outage.take_if(|_| found.is_ok());
             });
 
-            if matches!(found, Ok(1..)) && !self.reads_policy() {
+            if matches!(found, Ok(1..)) && !self.follows_policy() {
                 checked = clock::now();
             }
 
@@ -165,7 +165,7 @@ impl Claimer {
         let (attempts_max, is_awaited) = inventory.update_without_waking(|state| {
             (state.rules.attempts_max, state.has_lower_priority && start >= state.empty_until)
         });
-        let wait = if is_awaited { wait.min(PRIORITY_TIMES.0) } else { wait };
+        let wait = if is_awaited { wait.min(PRIORITY_CLAIM_TIMINGS.0) } else { wait };
 
         let interval = inventory.update_without_waking(|state| state.rules.start_interval());
         let limit = interval.map(RateLimiter::turn_size).map_or(limit, |size| size.min(limit));
@@ -176,15 +176,16 @@ impl Claimer {
         let count = messages.len();
 
         let term = Term::new(start, inventory.settings.lease);
-        let admitted = self.admit_and_pace(&mut messages, interval, term).await;
+        let admitted = self.reject_expired_and_throttle(&mut messages, interval, term).await;
         if *isolates
-            && inventory.update_without_waking(|state| state.has_crashed(&messages, attempts_max))
+            && inventory
+                .update_without_waking(|state| state.any_past_last_attempt(&messages, attempts_max))
         {
             let name = &inventory.name;
             logging::warn!("a message of {name} was in a crash; its last attempt runs alone");
         }
 
-        let term = renewer.first_term(&messages, term).await;
+        let term = renewer.renew_if_claim_slow(&messages, term).await;
 
         // A claim is full also if some of its messages had expired. Otherwise a backlog of expired
         // messages would cost a round trip each.
@@ -195,7 +196,7 @@ impl Claimer {
     }
 
     /// Keeps the messages that may start, and waits for their turn.
-    async fn admit_and_pace(
+    async fn reject_expired_and_throttle(
         &self,
         messages: &mut Vec<Claimed>,
         interval: Option<Duration>,
@@ -208,12 +209,12 @@ impl Claimer {
         {
             let id = message.id.as_deref();
             let failure = FailedAttempt { id, attempt, reason: &EXPIRED_REASON, delay: None };
-            let outcome = failure.log_and_outcome(Some(&inventory.name));
+            let outcome = failure.log_and_build_outcome(Some(&inventory.name));
             inventory.update(|state| state.settle_unstarted(receipt, term, outcome));
         }
 
         let Some(interval) = interval.filter(|_| !messages.is_empty()) else { return Ok(()) };
-        let has_turn = self.pace.wait_for_turn(messages.len() as u32, interval).await;
+        let has_turn = self.pace.try_acquire_turn(messages.len() as u32, interval).await;
         if !matches!(has_turn, Ok(true)) {
             for Claimed { receipt, .. } in messages.drain(..) {
                 inventory.update(|state| state.settle_unstarted(receipt, term, Outcome::Release));
@@ -224,7 +225,7 @@ impl Claimer {
 
     /// Waits until the rate limit allows a claim. The group counts as empty meanwhile, so that a
     /// queue of lower priority is served.
-    async fn wait_for_pace(&self) {
+    async fn wait_for_rate_limit(&self) {
         let pause = || {
             self.pace.time_until_next_turn(
                 self.inventory.update_without_waking(|state| state.rules.start_interval())?,
@@ -233,8 +234,8 @@ impl Claimer {
         while let Some(pause) = pause() {
             self.inventory.update(|state| state.empty_until = clock::now() + pause);
             sleep(pause.min(GROUP_CHECK_INTERVAL)).await;
-            if pause > GROUP_CHECK_INTERVAL && self.reads_policy() {
-                let _ = self.read_policy().await;
+            if pause > GROUP_CHECK_INTERVAL && self.follows_policy() {
+                let _ = self.refresh_policy().await;
             }
         }
     }
@@ -246,12 +247,12 @@ impl Claimer {
         options
     }
 
-    fn reads_policy(&self) -> bool {
+    fn follows_policy(&self) -> bool {
         self.own_rules.is_some() && self.inventory.guarantees.supports(Feature::Control)
     }
 
     /// Applies the group's policy, and returns whether the group exists.
-    async fn read_policy(&self) -> Result<bool, Error> {
+    async fn refresh_policy(&self) -> Result<bool, Error> {
         let Some(control) = self.queues.control(&self.inventory.name).await? else {
             return Ok(false);
         };
@@ -266,7 +267,7 @@ impl Claimer {
     /// Creates the group if it has vanished, and returns whether it had.
     async fn recreate_group_if_gone(&self) -> Result<bool, Error> {
         let name = &self.inventory.name;
-        if self.read_policy().await? {
+        if self.refresh_policy().await? {
             return Ok(false);
         }
 
@@ -284,7 +285,7 @@ impl Claimer {
     async fn pause_or_report_error(&self, failures: &mut ConsecutiveFailures, error: Error) {
         if failures.may_retry(&error) {
             self.inventory.update(|state| state.outage = Some(error.clone()));
-            failures.pause("cannot receive messages", &error).await;
+            failures.report_and_back_off("cannot receive messages", &error).await;
         } else {
             self.inventory.update(|state| state.error = Some(error))
         }

@@ -66,7 +66,7 @@ impl Consumer {
                 let received = receives[index].poll_unpin(context);
                 if received.is_ready()
                     || index + 1 == self.inventories.len()
-                    || !inventory.lets_lower_priority_go()
+                    || !inventory.try_yield_to_lower()
                 {
                     return received;
                 }
@@ -129,7 +129,7 @@ impl Consumer {
         self.update(|state| state.known_tasks = Some(tasks.clone()));
     }
 
-    pub(crate) fn isolate(&self) {
+    pub(crate) fn enable_crash_isolation(&self) {
         self.update(|state| state.wants_isolation = true);
     }
 
@@ -138,7 +138,7 @@ impl Consumer {
     }
 
     /// Returns whether a ready message waits only for its turn under a rate.
-    pub(crate) async fn is_held_back(&self) -> Result<bool, Error> {
+    pub(crate) async fn is_rate_limited(&self) -> Result<bool, Error> {
         let is_paced =
             |state: &mut State| state.rules.rate.is_some() && state.empty_until < Duration::MAX;
         // A claim of this consumer can have taken the last message during the count.
@@ -155,7 +155,7 @@ impl Consumer {
         Ok(false)
     }
 
-    pub(crate) async fn holds_nothing(&self) {
+    pub(crate) async fn wait_until_nothing_held(&self) {
         for inventory in &self.inventories {
             inventory.wait_until(|state| state.holds.is_empty().then_some(())).await;
         }

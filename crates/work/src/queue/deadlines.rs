@@ -53,10 +53,10 @@ impl Deadlines {
 
 impl Deadline {
     /// Logs the failure, and returns its outcome.
-    pub(super) fn log_and_fail(&self, queue: &GroupName) -> Outcome {
+    pub(super) fn log_and_build_outcome(&self, queue: &GroupName) -> Outcome {
         let id = self.id.as_deref();
         let reason = &overdue_reason(self.limit);
         FailedAttempt { id, attempt: self.attempt, reason, delay: self.delay }
-            .log_and_outcome(Some(queue))
+            .log_and_build_outcome(Some(queue))
     }
 }

@@ -139,7 +139,7 @@ impl Delivery {
         let id = self.message().id.clone();
         let attempt = self.attempt();
         let start = self.received;
-        let delay = Some(self.rules.delay_after(attempt))
+        let delay = Some(self.rules.backoff_after_attempt(attempt))
             .filter(|delay| self.can_retry_in(delay.saturating_add(limit)));
         let deadline = Deadline { start, limit, cleanup: Duration::ZERO, id, attempt, delay };
         self.inventory
@@ -160,13 +160,13 @@ impl Delivery {
     /// Reports a failed attempt. The message returns after the back-off. After the last attempt it
     /// is dead with this reason.
     pub fn retry(self, reason: impl fmt::Display) -> Settled {
-        let delay = self.rules.delay_after(self.attempt());
+        let delay = self.rules.backoff_after_attempt(self.attempt());
         self.retry_after(delay, reason)
     }
 
     /// Like [`Delivery::retry`], with this delay instead of the back-off.
     pub fn retry_after(mut self, delay: Duration, reason: impl fmt::Display) -> Settled {
-        self.settle_with(|delivery| delivery.failure_outcome(Some(delay), &reason))
+        self.settle_with(|delivery| delivery.record_failure(Some(delay), &reason))
     }
 
     /// Gives the message back after `delay`, without counting an attempt. It keeps blocking its
@@ -175,14 +175,14 @@ impl Delivery {
         self.is_counted = false;
         let delay = self.message().time_left().map_or(delay, |left| left.min(delay));
         self.settle_with(|delivery| {
-            delivery.store_attempt_record(Some(&reason));
+            delivery.queue_attempt_record(Some(&reason));
             Outcome::Retry { delay: delay.clamp(Duration::from_millis(1), Message::DELAY_MAX) }
         })
     }
 
     /// Makes the message dead now, because another attempt cannot succeed.
     pub fn reject(mut self, reason: impl fmt::Display) -> Settled {
-        self.settle_with(|delivery| delivery.failure_outcome(None, &reason))
+        self.settle_with(|delivery| delivery.record_failure(None, &reason))
     }
 
     /// Gives the message back without counting an attempt, for example during a shutdown.
@@ -205,7 +205,7 @@ impl Delivery {
         let delay = (!self.is_last_attempt()).then_some(Duration::ZERO);
         let failure =
             FailedAttempt { id: None, attempt, reason: &"the consumer lost its lease", delay };
-        self.settle_with(|_| failure.log_and_outcome(None))
+        self.settle_with(|_| failure.log_and_build_outcome(None))
     }
 
     /// Makes a drop give the message back without counting an attempt. That suits a caller that
@@ -267,7 +267,7 @@ impl Delivery {
 
     /// Applies the settings of a task, except those that the group's policy has.
     #[doc(hidden)]
-    pub fn set_own_rules(&mut self, own: Policy) {
+    pub fn set_fallback_policy(&mut self, own: Policy) {
         let rules = self.rules.with_policy(self.rules.stored.or(own));
         self.rules = ConsumerRules { time_limit: self.rules.time_limit, ..rules };
         self.set_time_limit(rules.time_limit);
@@ -280,13 +280,13 @@ impl Delivery {
     }
 
     /// Stores the record of this attempt with its message.
-    pub(crate) fn store_attempt_record(&self, error: Option<&dyn fmt::Display>) {
+    pub(crate) fn queue_attempt_record(&self, error: Option<&dyn fmt::Display>) {
         if !self.inventory.reports_failures {
             return;
         }
 
         let AttemptLabels { task, machine, detail } = &self.labels;
-        let machine = machine.as_deref().map_or_else(crate::machine::name, str::to_owned);
+        let machine = machine.as_deref().map_or_else(crate::machine::host_name, str::to_owned);
         let worker = format!("{machine}:{}", std::process::id());
         let start = std::time::SystemTime::now() - clock::since(self.received);
         let mut record = AttemptRecord::new(self.attempt(), worker, start);
@@ -300,12 +300,12 @@ impl Delivery {
         self.inventory.queue_record(self.claimed.receipt, record);
     }
 
-    fn failure_outcome(&self, delay: Option<Duration>, reason: &dyn fmt::Display) -> Outcome {
-        self.store_attempt_record(Some(reason));
+    fn record_failure(&self, delay: Option<Duration>, reason: &dyn fmt::Display) -> Outcome {
+        self.queue_attempt_record(Some(reason));
         let id = self.message().id.as_deref();
         let delay = delay.filter(|delay| self.can_retry_in(*delay));
         let queue = self.inventory.reports_failures.then_some(&self.inventory.name);
-        FailedAttempt { id, attempt: self.attempt(), reason, delay }.log_and_outcome(queue)
+        FailedAttempt { id, attempt: self.attempt(), reason, delay }.log_and_build_outcome(queue)
     }
 
     /// A retry after the expiry would only block the message's key, and hide why it has failed.
@@ -352,13 +352,13 @@ impl Drop for Delivery {
     fn drop(&mut self) {
         let outcome =
             |delivery: &Self| match delivery.rules.time_limit.filter(|_| delivery.is_overdue()) {
-                Some(limit) => delivery.failure_outcome(
-                    Some(delivery.rules.delay_after(delivery.attempt())),
+                Some(limit) => delivery.record_failure(
+                    Some(delivery.rules.backoff_after_attempt(delivery.attempt())),
                     &overdue_reason(limit),
                 ),
                 None if delivery.releases_on_drop => Outcome::Release,
                 None => delivery
-                    .failure_outcome(Some(Duration::ZERO), &"the consumer dropped the message"),
+                    .record_failure(Some(Duration::ZERO), &"the consumer dropped the message"),
             };
         if self.hold.is_some() {
             self.settle_with(outcome).detach();

@@ -21,12 +21,12 @@ pub fn headline(reason: &str) -> String {
         None => plain.clone().find(is_error).or_else(|| plain.next()),
     };
 
-    let line = without_logins(line.unwrap_or(&first).trim());
+    let line = redact_url_credentials(line.unwrap_or(&first).trim());
     line[..line.floor_char_boundary(HEADLINE_BYTES_MAX)].to_owned()
 }
 
 /// Masks the login in each URL. Errors often quote one, and a headline reaches alerts and chats.
-fn without_logins(line: &str) -> String {
+fn redact_url_credentials(line: &str) -> String {
     let mut parts = line.split("://");
     let mut text = parts.next().unwrap_or_default().to_owned();
 

@@ -24,7 +24,7 @@ impl MessageLease {
     }
 
     /// Applies the engine's answer to a renewal: the new term, or `None` for a loss.
-    pub(super) fn renew(&self, term: Option<Term>) {
+    pub(super) fn apply_renewal(&self, term: Option<Term>) {
         let mut current = self.term.lock();
         let is_late = current.is_none_or(|current| clock::now() >= current.stop_at());
         self.has_lapsed.fetch_or(is_late, Ordering::Relaxed);
@@ -85,7 +85,7 @@ mod tests {
         let hold = MessageLease::new(Term::new(now - lease * 3 / 4, lease));
         assert!(hold.ends_at() > now && !hold.is_valid());
         assert_eq!(hold.wait_until_lost().now_or_never(), Some(()));
-        hold.renew(Some(Term::new(now, lease)));
+        hold.apply_renewal(Some(Term::new(now, lease)));
         assert!(!hold.is_valid(), "a late renewal does not undo the loss");
     }
 }

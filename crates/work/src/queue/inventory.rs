@@ -168,7 +168,7 @@ impl ConsumerState {
             state.receivers -= usize::from(receiver.is_counted);
             receiver.is_counted = taken.is_none();
             state.receivers += usize::from(receiver.is_counted);
-            if must_claim || taken.is_some() && state.needs_attention() {
+            if must_claim || taken.is_some() && state.has_background_work() {
                 self.changed.notify_waiters();
             }
             taken.map(|taken| (taken, state.rules))
@@ -180,7 +180,7 @@ impl ConsumerState {
     }
 
     /// Returns whether a queue of lower priority may have the turn.
-    pub(super) fn lets_lower_priority_go(&self) -> bool {
+    pub(super) fn try_yield_to_lower(&self) -> bool {
         let mut state = self.state.lock();
         // An outage counts as an empty queue, because the next queue can be on a shard that works.
         let has_nothing = clock::now() < state.empty_until || state.outage.is_some();
@@ -279,7 +279,7 @@ impl State {
     }
 
     /// Returns whether an idle background task has work after a message was taken.
-    fn needs_attention(&self) -> bool {
+    fn has_background_work(&self) -> bool {
         !self.is_claiming && self.buffer.len() <= self.ahead / 2
             || !self.is_settling && !self.outcomes.is_empty()
     }
@@ -339,7 +339,7 @@ impl State {
         self.wants_one_claim &= messages.is_empty();
         self.filled_at = is_full.then_some(since);
 
-        if isolates && self.has_crashed(&messages, attempts_max) {
+        if isolates && self.any_past_last_attempt(&messages, attempts_max) {
             let is_alone = self.holds.is_empty() && messages.len() == 1;
             let draining = Isolation::Draining(term.ends_at());
             self.isolation = Some(if is_alone { Isolation::Alone } else { draining });
@@ -369,7 +369,7 @@ impl State {
 
     /// Returns whether a message is beyond its last attempt. An unknown task does not count: the
     /// workers that know it can allow more attempts.
-    pub(super) fn has_crashed(&self, messages: &[Claimed], attempts_max: u32) -> bool {
+    pub(super) fn any_past_last_attempt(&self, messages: &[Claimed], attempts_max: u32) -> bool {
         let is_known = |body: &[u8]| match &self.known_tasks {
             Some(KnownTasks { names, name_in }) => {
                 name_in(body).is_some_and(|name| names.contains(&name))

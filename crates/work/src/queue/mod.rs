@@ -130,7 +130,7 @@ impl Queue {
             // A received message that is sent again would count as its own duplicate.
             message.id.take_if(|id| Message::is_generated_id(id));
             check_message(queues.guarantees(), &message)
-                .map_err(|error| after_batches(error, &sent))?;
+                .map_err(|error| with_earlier_batches_stored(error, &sent))?;
             if message.id.is_none() {
                 message.id =
                     Some(sent.generated.insert(GeneratedId::next_after(sent.generated)).text());
@@ -172,7 +172,7 @@ impl Queue {
         queues.delete_group(name).await?;
         if queues.guarantees().supports(Feature::Control) {
             // A user may have rights only for queues.
-            let _ = self.client.kv().delete(&pace::key_of(name)).await;
+            let _ = self.client.kv().delete(&pace::rate_limit_key(name)).await;
         }
         Ok(())
     }
@@ -203,7 +203,7 @@ impl Queue {
     /// has their times of death.
     pub fn dead(&self) -> impl Stream<Item = Result<Record, Error>> + Send + use<> {
         let pages = stream::try_unfold((self.clone(), 0), async |(queue, after)| {
-            let page = queue.list(Listing::Dead, after, BATCH_MESSAGES_MAX).await?;
+            let page = queue.list_finished(Listing::Dead, after, BATCH_MESSAGES_MAX).await?;
             let last = page.last().map(|record| record.cursor);
             Ok::<_, Error>(last.map(|last| (stream::iter(page.into_iter().map(Ok)), (queue, last))))
         });
@@ -261,7 +261,7 @@ impl Queue {
     }
 
     /// Returns the next page of finished messages after the cursor `after`.
-    pub(crate) async fn list(
+    pub(crate) async fn list_finished(
         &self,
         listing: Listing,
         after: u64,
@@ -301,7 +301,7 @@ pub fn check_message(guarantees: &QueueGuarantees, message: &Message) -> Result<
 }
 
 /// Adds the messages of the earlier batches to those that `error` names as stored.
-fn after_batches(error: Error, sent: &Sent) -> Error {
+fn with_earlier_batches_stored(error: Error, sent: &Sent) -> Error {
     let earlier = (sent.stored + sent.duplicates) as usize;
     let stored =
         (0..earlier).chain(error.stored().iter().map(|position| earlier + position)).collect();
@@ -323,7 +323,7 @@ async fn send_batch(
     let duplicates = queues.send(name.queue(), &batch).instrument(span).await;
     telemetry::record_send(name, batch.len(), start, &duplicates);
 
-    let duplicates = duplicates.map_err(|error| after_batches(error, sent))?;
+    let duplicates = duplicates.map_err(|error| with_earlier_batches_stored(error, sent))?;
     if duplicates > 0 && batch.iter().all(Message::is_replacing) {
         logging::warn!(
             queue = name.queue(),
@@ -333,7 +333,7 @@ async fn send_batch(
     }
 
     let replaced = purge_replaced(&**queues, name.queue(), &batch).await;
-    sent.replaced += replaced.map_err(|error| after_batches(error, sent))?;
+    sent.replaced += replaced.map_err(|error| with_earlier_batches_stored(error, sent))?;
     sent.duplicates += duplicates;
     sent.stored += (batch.len() as u64).saturating_sub(duplicates);
     Ok(())

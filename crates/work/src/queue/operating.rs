@@ -172,7 +172,7 @@ impl Queue {
         if queues.set_policy(name, &policy).await? {
             Ok(())
         } else {
-            Err(self.not_found(name).await)
+            Err(self.not_found_error(name).await)
         }
     }
 
@@ -185,7 +185,7 @@ impl Queue {
         let (queues, name) = self.open().await?;
         match queues.control(name).await? {
             Some(control) => Ok(control),
-            None => Err(self.not_found(name).await),
+            None => Err(self.not_found_error(name).await),
         }
     }
 
@@ -196,7 +196,7 @@ impl Queue {
     #[compile_once]
     pub async fn check_exists(&self) -> Result<(), Error> {
         let (_, name) = self.open().await?;
-        if self.exists().await? { Ok(()) } else { Err(self.not_found(name).await) }
+        if self.exists().await? { Ok(()) } else { Err(self.not_found_error(name).await) }
     }
 
     async fn scan_for_id(&self, id: &str) -> Result<Option<Found>, Error> {
@@ -220,17 +220,17 @@ impl Queue {
         if queues.set_paused(name, is_paused).await? {
             Ok(())
         } else {
-            Err(self.not_found(name).await)
+            Err(self.not_found_error(name).await)
         }
     }
 
-    async fn not_found(&self, name: &GroupName) -> Error {
+    async fn not_found_error(&self, name: &GroupName) -> Error {
         let names = async { self.open_requiring(Feature::ListGroups).await?.0.groups().await };
-        not_found(name, &names.await.unwrap_or_default())
+        not_found_error(name, &names.await.unwrap_or_default())
     }
 }
 
-fn not_found(name: &GroupName, names: &[GroupName]) -> Error {
+fn not_found_error(name: &GroupName, names: &[GroupName]) -> Error {
     let queue = name.queue();
     let group = name.group();
     let groups: Vec<_> =
@@ -241,10 +241,10 @@ fn not_found(name: &GroupName, names: &[GroupName]) -> Error {
         [] if names.is_empty() => (format!("the group {name} does not exist"), None),
         [] => {
             let queues = names.iter().map(GroupName::queue);
-            (format!("the queue `{queue}` does not exist"), nearest(queue, queues))
+            (format!("the queue `{queue}` does not exist"), most_similar_name(queue, queues))
         }
         [first, ..] => {
-            let nearest = nearest(group, groups.iter().copied()).or(Some(first));
+            let nearest = most_similar_name(group, groups.iter().copied()).or(Some(first));
             (format!("the queue `{queue}` has no group `{group}`"), nearest)
         }
     };
@@ -258,7 +258,7 @@ fn not_found(name: &GroupName, names: &[GroupName]) -> Error {
 }
 
 /// Returns the most similar name, unless most of it differs.
-pub fn nearest<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub fn most_similar_name<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let name = name.to_ascii_lowercase();
     let distance = |other: &str| strsim::damerau_levenshtein(&name, &other.to_ascii_lowercase());
     let (distance, nearest) = names.map(|other| (distance(other), other)).min()?;

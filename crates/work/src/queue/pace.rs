@@ -18,7 +18,7 @@ use super::GroupName;
 const TURN_LENGTH: Duration = Duration::from_millis(50);
 /// How long before its start a turn can be taken. That hides the time of the requests.
 const BOOK_AHEAD_MAX: Duration = Duration::from_millis(250);
-const CONFLICTS_MAX: usize = 16;
+const WRITE_CONFLICTS_MAX: usize = 16;
 
 /// One consumer's view of the shared rate limit.
 pub(super) struct RateLimiter {
@@ -40,7 +40,7 @@ struct RateTurn {
 
 impl RateLimiter {
     pub(super) fn new(kv: Kv, name: &GroupName, lease: Duration) -> Self {
-        let key = key_of(name);
+        let key = rate_limit_key(name);
         // Nothing renews the messages that wait for their turn.
         Self { kv, key, lead: BOOK_AHEAD_MAX.min(lease / 4), last: Mutex::default() }
     }
@@ -57,13 +57,13 @@ impl RateLimiter {
     }
 
     /// Takes the next turn, and waits for its start. Returns `false` if it is too far away.
-    pub(super) async fn wait_for_turn(
+    pub(super) async fn try_acquire_turn(
         &self,
         count: u32,
         interval: Duration,
     ) -> Result<bool, Error> {
-        for _ in 0..CONFLICTS_MAX {
-            let last = self.read().await?;
+        for _ in 0..WRITE_CONFLICTS_MAX {
+            let last = self.refresh_last_turn().await?;
             let remaining = last.map(|turn| turn.remaining(interval)).unwrap_or_default();
             if remaining > self.lead {
                 break;
@@ -86,7 +86,7 @@ impl RateLimiter {
         Ok(false)
     }
 
-    async fn read(&self) -> Result<Option<RateTurn>, Error> {
+    async fn refresh_last_turn(&self) -> Result<Option<RateTurn>, Error> {
         let entry = self.kv.get(&self.key).await?;
         let mut last = self.last.lock();
         if last.map(|turn| turn.revision) != entry.as_ref().map(|entry| entry.revision) {
@@ -126,7 +126,7 @@ impl RateTurn {
     }
 }
 
-pub(super) fn key_of(name: &GroupName) -> String {
+pub(super) fn rate_limit_key(name: &GroupName) -> String {
     format!("althing/rates/{name}")
 }
 

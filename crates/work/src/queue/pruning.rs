@@ -17,20 +17,20 @@ use super::{Peeked, Queue, Stage};
 /// The least time between two passes.
 const PASS_PAUSE_MIN: Duration = Duration::from_secs(5);
 /// The longest time between two passes. A consumer is not told of the deaths that others cause.
-const INTERVAL_MAX: Duration = Duration::from_secs(600);
+const PASS_INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// The time that a consumer spends on its last pass.
-const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
+const LAST_PASS_TIMEOUT: Duration = Duration::from_secs(2);
 const PAGE_SIZE: usize = 100;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct DeadLimits {
+pub(super) struct DeadLetterLimits {
     pub(super) count: Option<u32>,
     pub(super) age: Option<Duration>,
 }
 
 /// Makes a pass when the limits change, after a death, and when an age is reached.
 pub(super) async fn run(queue: &Queue, inventory: &ConsumerState) {
-    let mut applied = DeadLimits::default();
+    let mut applied = DeadLetterLimits::default();
     let mut due = Duration::ZERO;
 
     loop {
@@ -43,7 +43,7 @@ pub(super) async fn run(queue: &Queue, inventory: &ConsumerState) {
                     .prune_once(queue)
                     .await
                     .unwrap_or_else(warn_of_failed_pass)
-                    .min(INTERVAL_MAX);
+                    .min(PASS_INTERVAL_MAX);
         }
         applied = limits;
         sleep(PASS_PAUSE_MIN).await;
@@ -54,7 +54,7 @@ pub(super) async fn run(queue: &Queue, inventory: &ConsumerState) {
 pub(super) async fn run_last_pass(queue: &Queue, inventory: &ConsumerState) {
     let limits = inventory.update_without_waking(|state| state.rules.dead);
     if limits.are_set()
-        && let Ok(Err(error)) = timeout(FINISH_TIMEOUT, limits.prune_once(queue)).await
+        && let Ok(Err(error)) = timeout(LAST_PASS_TIMEOUT, limits.prune_once(queue)).await
     {
         warn_of_failed_pass(error);
     }
@@ -63,10 +63,10 @@ pub(super) async fn run_last_pass(queue: &Queue, inventory: &ConsumerState) {
 /// Logs the failure of a pass, and returns the time until the next one.
 fn warn_of_failed_pass(error: Error) -> Duration {
     logging::warn!(%error, "cannot delete the dead messages beyond their limits");
-    if error.is_transient() { PASS_PAUSE_MIN } else { INTERVAL_MAX }
+    if error.is_transient() { PASS_PAUSE_MIN } else { PASS_INTERVAL_MAX }
 }
 
-impl DeadLimits {
+impl DeadLetterLimits {
     pub(super) const fn are_set(self) -> bool {
         self.count.is_some() || self.age.is_some()
     }

@@ -25,12 +25,12 @@ impl Renewer {
 
     /// Renews each lease after a quarter of its time, so short work needs no renewal.
     pub(super) async fn renew_due(&self) {
-        self.renew_due_and(&[]).await;
+        self.renew_due_and_claimed(&[]).await;
     }
 
     /// Returns the term with which the work on `claimed` starts. A slow claim is renewed first,
     /// because work that starts with the rest of a lease can lose it, which costs an attempt.
-    pub(super) async fn first_term(&self, claimed: &[Claimed], term: Term) -> Term {
+    pub(super) async fn renew_if_claim_slow(&self, claimed: &[Claimed], term: Term) -> Term {
         if claimed.is_empty() || clock::now() <= term.renew_at() {
             return term;
         }
@@ -43,11 +43,11 @@ impl Renewer {
                  longer lease, or attempts can be lost"
             );
         });
-        self.renew_due_and(claimed).await.unwrap_or(term)
+        self.renew_due_and_claimed(claimed).await.unwrap_or(term)
     }
 
     /// Returns the new term of `claimed`, or `None` if the engine has not answered for all of them.
-    async fn renew_due_and(&self, claimed: &[Claimed]) -> Option<Term> {
+    async fn renew_due_and_claimed(&self, claimed: &[Claimed]) -> Option<Term> {
         let engine = self.engine.lock().await;
         let lease = self.inventory.settings.lease;
         let now = clock::now();
@@ -68,7 +68,7 @@ impl Renewer {
             });
             for ((_, hold), is_kept) in batch.iter().zip(kept) {
                 match hold {
-                    Some(hold) => hold.renew(is_kept.then_some(term)),
+                    Some(hold) => hold.apply_renewal(is_kept.then_some(term)),
                     None => claimed_kept.push(is_kept),
                 }
             }
@@ -109,12 +109,12 @@ mod tests {
         let fresh = Term::new(clock::now(), lease);
         let used_up = Term::new(Duration::ZERO, Duration::ZERO);
         let claimed = engine.claim(2, Duration::ZERO).await?;
-        assert_eq!(renewer.first_term(&claimed, fresh).await, fresh);
-        assert!(renewer.first_term(&claimed, used_up).await.ends_at() >= fresh.ends_at());
+        assert_eq!(renewer.renew_if_claim_slow(&claimed, fresh).await, fresh);
+        assert!(renewer.renew_if_claim_slow(&claimed, used_up).await.ends_at() >= fresh.ends_at());
         engine.settle(&[(claimed[1].receipt, Outcome::Release)]).await?;
-        assert_eq!(renewer.first_term(&claimed, used_up).await, used_up);
+        assert_eq!(renewer.renew_if_claim_slow(&claimed, used_up).await, used_up);
         let half_used = Term::new(Duration::ZERO, clock::now() * 2);
-        assert!(renewer.first_term(&claimed, half_used).await.stop_at() <= clock::now());
+        assert!(renewer.renew_if_claim_slow(&claimed, half_used).await.stop_at() <= clock::now());
         Ok(())
     }
 }

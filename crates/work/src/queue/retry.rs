@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use althing_client::logging;
-use althing_client::observe::{Failing, record_if_full};
+use althing_client::observe::{FailingRequestGuard, record_if_full};
 use althing_engine_api::backoff::Backoff;
 use althing_engine_api::{Error, ErrorKind, clock};
 use althing_macros::compile_once;
 use futures_util::future::BoxFuture;
 
 /// The first and the longest pause after a failed request.
-const RETRY_PAUSE: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// The pause after a denial, and after the error of a full store.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 /// The least time between two warnings about one request.
@@ -19,20 +19,23 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 const SERVER_ERROR_GRACE: Duration = Duration::from_secs(30);
 
 /// Repeats an idempotent request, without limit, until it succeeds or fails for good.
-pub async fn persist<T, F>(mut request: impl FnMut() -> F + Send) -> Result<T, Error>
+pub async fn retry_transient<T, F>(mut request: impl FnMut() -> F + Send) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>> + Send,
 {
     retry_boxed(&mut || Box::pin(request())).await
 }
 
-/// Like [`persist`], and also waits for room in a full store. That suits a service, but no command.
-pub async fn persist_while_full<T, F>(mut request: impl FnMut() -> F + Send) -> Result<T, Error>
+/// Like [`retry_transient`], and also waits for room in a full store. That suits a service, but
+/// no command.
+pub async fn retry_transient_or_full<T, F>(
+    mut request: impl FnMut() -> F + Send,
+) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>> + Send,
 {
     loop {
-        match persist(&mut request).await {
+        match retry_transient(&mut request).await {
             Err(error) if error.is_full() => tokio::time::sleep(REFUSAL_PAUSE).await,
             result => return result,
         }
@@ -47,7 +50,7 @@ async fn retry_boxed<'f, T>(
     loop {
         match request().await {
             Err(error) if failures.may_retry(&error) => {
-                failures.pause("a request failed", &error).await
+                failures.report_and_back_off("a request failed", &error).await
             }
             result => return result,
         }
@@ -63,7 +66,7 @@ pub(super) struct ConsecutiveFailures {
     logged: Option<(String, Duration)>,
     /// When the current series of server errors began.
     server_errors_since: Option<Duration>,
-    failing: Option<Failing>,
+    failing: Option<FailingRequestGuard>,
 }
 
 impl ConsecutiveFailures {
@@ -77,8 +80,8 @@ impl ConsecutiveFailures {
     }
 
     #[compile_once]
-    pub(super) async fn pause(&mut self, what: &'static str, error: &Error) {
-        self.failing = Some(Failing::new(what));
+    pub(super) async fn report_and_back_off(&mut self, what: &'static str, error: &Error) {
+        self.failing = Some(FailingRequestGuard::new(what));
 
         // The first error is often just a lost connection, and a later one has the cause.
         let is_news = |(message, at): &(String, Duration)| {
@@ -89,7 +92,7 @@ impl ConsecutiveFailures {
             self.logged = Some((error.message().to_owned(), clock::now()));
         }
 
-        self.backoff.get_or_insert(RETRY_PAUSE).pause().await;
+        self.backoff.get_or_insert(RETRY_BACKOFF).pause().await;
     }
 }
 
@@ -104,11 +107,12 @@ pub(crate) struct RecentDenials {
 
 impl RecentDenials {
     /// Returns `None` after a pause if the caller should try again.
-    pub(crate) async fn tolerate<T>(
+    pub(crate) async fn pause_if_refused<T>(
         &mut self,
         result: Result<T, Error>,
     ) -> Result<Option<T>, Error> {
-        let _failing = result.is_err().then(|| Failing::new("the engine refuses a request"));
+        let _failing =
+            result.is_err().then(|| FailingRequestGuard::new("the engine refuses a request"));
         let error = match result {
             Err(error) if error.kind() == ErrorKind::Denied => error,
             Err(error) if error.is_full() => {
@@ -153,7 +157,7 @@ mod tests {
         {
             let mut denials = RecentDenials::default();
             let worker =
-                async { while denials.tolerate::<()>(Err(error.clone())).await.is_ok() {} };
+                async { while denials.pause_if_refused::<()>(Err(error.clone())).await.is_ok() {} };
             assert_eq!(
                 timeout(Duration::from_secs(seconds), worker).await.is_ok(),
                 ends,
@@ -161,7 +165,7 @@ mod tests {
             );
         }
         for (error, ends) in [(full, false), (other, true)] {
-            let request = persist_while_full(|| ready(Err::<(), _>(error.clone())));
+            let request = retry_transient_or_full(|| ready(Err::<(), _>(error.clone())));
             assert_eq!(timeout(Duration::from_secs(600), request).await.is_ok(), ends, "{error}");
         }
     }

@@ -8,7 +8,7 @@ use althing_client::logging;
 use althing_engine_api::{Error, ErrorKind};
 
 use super::engine::{GroupName, Message, Outcome, Policy};
-use super::pruning::DeadLimits;
+use super::pruning::DeadLetterLimits;
 
 pub(super) const EXPIRED_REASON: &str = "the message has expired";
 const VALID_RATE_PERIODS: RangeInclusive<Duration> = Duration::from_millis(1)..=Message::DELAY_MAX;
@@ -22,7 +22,7 @@ pub(super) struct ConsumerRules {
     pub(super) time_limit: Option<Duration>,
     pub(super) running_max: Option<u32>,
     pub(super) rate: Option<(u32, Duration)>,
-    pub(super) dead: DeadLimits,
+    pub(super) dead: DeadLetterLimits,
     /// The group's policy, which also replaces the settings of a task.
     pub(super) stored: Policy,
 }
@@ -36,7 +36,7 @@ impl Default for ConsumerRules {
             time_limit: None,
             running_max: None,
             rate: None,
-            dead: DeadLimits::default(),
+            dead: DeadLetterLimits::default(),
             stored: Policy::default(),
         }
     }
@@ -50,7 +50,7 @@ impl ConsumerRules {
             time_limit: stored.time_limit.or(self.time_limit),
             running_max: stored.max_running.or(self.running_max),
             rate: stored.rate.or(self.rate),
-            dead: DeadLimits {
+            dead: DeadLetterLimits {
                 count: stored.max_dead.or(self.dead.count),
                 age: stored.dead_retention.or(self.dead.age),
             },
@@ -87,13 +87,13 @@ impl ConsumerRules {
     }
 
     /// Returns the back-off after this attempt.
-    pub(super) fn delay_after(self, attempt: u32) -> Duration {
-        delay_after(self.backoff, attempt)
+    pub(super) fn backoff_after_attempt(self, attempt: u32) -> Duration {
+        backoff_after_attempt(self.backoff, attempt)
     }
 }
 
 /// Returns the pause after this attempt, which doubles from the first to the longest.
-pub fn delay_after((first, longest): (Duration, Duration), attempt: u32) -> Duration {
+pub fn backoff_after_attempt((first, longest): (Duration, Duration), attempt: u32) -> Duration {
     let doubled = first.saturating_mul(1 << attempt.saturating_sub(1).min(31));
     doubled.min(longest).min(Message::DELAY_MAX).mul_f64(rand::random_range(0.75..=1.0))
 }
@@ -109,7 +109,7 @@ pub(super) struct FailedAttempt<'a> {
 
 impl FailedAttempt<'_> {
     /// Logs the failure if there is a `queue` to name, and returns its outcome.
-    pub(super) fn log_and_outcome(self, queue: Option<&GroupName>) -> Outcome {
+    pub(super) fn log_and_build_outcome(self, queue: Option<&GroupName>) -> Outcome {
         let Self { id, attempt, delay, .. } = &self;
         let reason = storable_reason(self.reason);
         let delay = delay.map(|delay| delay.min(Message::DELAY_MAX));

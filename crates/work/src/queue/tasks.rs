@@ -25,7 +25,7 @@ const RECORDS_PER_REQUEST_MAX: usize = 100;
 type Records = Vec<(Receipt, AttemptRecord)>;
 
 /// Runs until the consumer is closed and all its deliveries have ended.
-pub(super) async fn run(
+pub(super) async fn run_consumer_loops(
     source: Claimer,
     mut subscribed: ActiveSubscription,
     queue: Queue,
@@ -39,8 +39,8 @@ pub(super) async fn run(
         let engine = &*subscribed.engine;
         tokio::select! {
             () = over() => {}
-            () = source.claim(&subscribed, tick) => {}
-            () = renew(inventory, &subscribed.renewer, tick) => {}
+            () = source.run_claim_loop(&subscribed, tick) => {}
+            () = maintain_leases(inventory, &subscribed.renewer, tick) => {}
             () = store_outcomes(inventory, engine, linger) => {}
             () = pruning::run(&queue, inventory) => {}
             () = telemetry::sample_counts(&queue, &inventory.name) => {}
@@ -50,7 +50,7 @@ pub(super) async fn run(
         subscribed = tokio::select! {
             biased;
             () = over() => break,
-            subscribed = source.subscribe_again() => subscribed,
+            subscribed = source.subscribe_with_retries() => subscribed,
         };
     }
 
@@ -59,7 +59,7 @@ pub(super) async fn run(
 }
 
 /// Takes back the messages that are overdue or stale, and renews the leases.
-async fn renew(inventory: &ConsumerState, renewer: &Renewer, tick: Duration) {
+async fn maintain_leases(inventory: &ConsumerState, renewer: &Renewer, tick: Duration) {
     // The time that a slow renewal takes counts as the pause before the next.
     let mut ticks = interval(tick);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -69,7 +69,7 @@ async fn renew(inventory: &ConsumerState, renewer: &Renewer, tick: Duration) {
         for (receipt, deadline) in
             inventory.update_without_waking(|state| state.deadlines.take_overdue())
         {
-            let outcome = deadline.log_and_fail(&inventory.name);
+            let outcome = deadline.log_and_build_outcome(&inventory.name);
             inventory.update(|state| state.force_settle(receipt, outcome));
         }
 
@@ -83,7 +83,7 @@ async fn renew(inventory: &ConsumerState, renewer: &Renewer, tick: Duration) {
 /// Stores all waiting outcomes in one request at a time.
 async fn store_outcomes(inventory: &ConsumerState, engine: &dyn Subscription, linger: Duration) {
     loop {
-        let (records, batch) = inventory.wait_until(next_batch).await;
+        let (records, batch) = inventory.wait_until(take_next_batch).await;
         store_records(engine, &records).await;
 
         let Some(is_counted) = batch.first().map(|outcome| outcome.is_counted) else { continue };
@@ -99,7 +99,7 @@ async fn store_outcomes(inventory: &ConsumerState, engine: &dyn Subscription, li
         let result = loop {
             match engine.settle_with(&requests, is_counted).await {
                 Err(error) if failures.may_retry(&error) && clock::now() < deadline => {
-                    failures.pause("cannot store outcomes", &error).await;
+                    failures.report_and_back_off("cannot store outcomes", &error).await;
                     unknown =
                         unknown.or_else(|| (error.kind() == ErrorKind::Unknown).then_some(error));
                 }
@@ -142,7 +142,7 @@ async fn store_records(engine: &dyn Subscription, records: &Records) {
     }
 }
 
-fn next_batch(state: &mut State) -> Option<(Records, Vec<QueuedOutcome>)> {
+fn take_next_batch(state: &mut State) -> Option<(Records, Vec<QueuedOutcome>)> {
     // A request has either only outcomes that count as attempts, or only others. The kind of the
     // oldest outcome goes first.
     let is_counted = state.outcomes.front().is_none_or(|outcome| outcome.is_counted);

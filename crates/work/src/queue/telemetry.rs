@@ -93,10 +93,10 @@ pub(super) fn record_send(
 ) {
     let error = sent.as_ref().err().map(error_type);
     let series = Series { queue: name.queue(), group: None, operation: Some("send"), error };
-    series.count("messaging.client.sent.messages", count as u64);
+    series.increment_counter("messaging.client.sent.messages", count as u64);
     series.record_time_since("messaging.client.operation.duration", start);
     if let Ok(duplicates @ 1..) = sent {
-        series.count("messaging.althing.duplicates", *duplicates);
+        series.increment_counter("messaging.althing.duplicates", *duplicates);
     }
 }
 
@@ -108,7 +108,7 @@ pub(super) fn record_receive(
     let series = Series::of(name, Some("receive"), claimed.as_ref().err().map(error_type));
     series.record_time_since("messaging.client.operation.duration", start);
     if let Ok(claimed) = claimed {
-        series.count("messaging.client.consumed.messages", claimed.len() as u64);
+        series.increment_counter("messaging.client.consumed.messages", claimed.len() as u64);
     }
 }
 
@@ -175,7 +175,7 @@ impl<'a> Series<'a> {
 
     /// Adds to a counter.
     #[doc(hidden)]
-    pub fn count(&self, name: &'static str, count: u64) {
+    pub fn increment_counter(&self, name: &'static str, count: u64) {
         #[cfg(feature = "metrics")]
         metrics::counter!(name, self.labels()).increment(count);
     }
@@ -191,7 +191,7 @@ impl<'a> Series<'a> {
     fn is_recorded(&self, name: &'static str) -> bool {
         let was_asked = Cell::new(false);
         #[cfg(feature = "metrics")]
-        metrics::gauge!(name, self.labels()).increment(Zero { was_asked: &was_asked });
+        metrics::gauge!(name, self.labels()).increment(RecorderProbe { was_asked: &was_asked });
         was_asked.get()
     }
 
@@ -219,12 +219,12 @@ impl<'a> Series<'a> {
 /// The number zero. It notes whether a recorder has read it, which one that drops the metric does
 /// not.
 #[cfg(feature = "metrics")]
-struct Zero<'a> {
+struct RecorderProbe<'a> {
     was_asked: &'a Cell<bool>,
 }
 
 #[cfg(feature = "metrics")]
-impl metrics::IntoF64 for Zero<'_> {
+impl metrics::IntoF64 for RecorderProbe<'_> {
     fn into_f64(self) -> f64 {
         self.was_asked.set(true);
         0.0

@@ -66,7 +66,7 @@ impl Cron {
             let nearest = names.iter().find(|known| known.to_ascii_lowercase().ends_with(&city));
 
             let nearest = nearest.map(String::as_str).or_else(|| {
-                crate::queue::operating::nearest(
+                crate::queue::operating::most_similar_name(
                     name,
                     names.iter().map(String::as_str).filter(|known| known.contains('/')),
                 )

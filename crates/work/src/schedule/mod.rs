@@ -29,7 +29,9 @@ pub use self::status::{Status, list, list_page};
 pub use self::trigger::{Triggers, trigger};
 use self::turns::DueTick;
 use crate::queue::{GroupName, Message, Queue};
-use crate::work::{Failure, Interrupt, Run, Worker, drained_error, spawn_aborting_on_drop};
+use crate::work::{
+    Failure, Interrupt, SourceRunner, Worker, drained_error, spawn_aborting_on_drop,
+};
 
 /// Maximum wait for storing how a tick has ended, and for releasing the lock.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -207,7 +209,7 @@ impl Schedule {
 
     async fn run_borrowed<E: fmt::Display>(
         &self,
-        run: Arc<Run>,
+        run: Arc<SourceRunner>,
         turn: DueTick,
         handler: &impl AsyncFn(Tick) -> Result<(), E>,
     ) -> Result<(), Error> {

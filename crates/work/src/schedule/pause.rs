@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use althing_client::Client;
 use althing_engine_api::{Error, clock};
 
-use super::peers::count_controllable;
+use super::peers::require_controllable_peers;
 use super::record::{check_exists, from_unix_seconds, to_unix_seconds};
 
 /// The key holds the word `paused`, or the Unix time at which the last pause has ended.
@@ -40,7 +40,7 @@ impl Pause {
 /// Makes all processes skip the ticks of a schedule.
 pub async fn pause(client: &Client, name: &str) -> Result<(), Error> {
     check_exists(client, name).await?;
-    count_controllable(client, name).await?;
+    require_controllable_peers(client, name).await?;
     client.kv().put(&key(name), "paused").await.map(drop)
 }
 

@@ -9,7 +9,7 @@ use althing_macros::compile_once;
 
 use super::Cron;
 use super::record::KEY_PREFIX;
-use crate::queue::retry::{RecentDenials, persist_while_full};
+use crate::queue::retry::{RecentDenials, retry_transient_or_full};
 
 /// The mark after the start time in the payload of a process that obeys pauses and triggers. Older
 /// releases do not.
@@ -30,19 +30,19 @@ impl Peers {
         let payload =
             format!("{start:020}{OBEYS_PAUSES_MARK} {} {}", cron.expression(), cron.zone_name());
         let membership =
-            persist_while_full(|| group.join(&payload).lease(lease).into_future()).await?;
+            retry_transient_or_full(|| group.join(&payload).lease(lease).into_future()).await?;
 
         Ok(Self { group, lease, payload, membership })
     }
 
     /// Joins again each time that the membership is lost.
     #[compile_once]
-    pub(super) async fn stay_member(&self) -> Error {
+    pub(super) async fn keep_membership(&self) -> Error {
         self.membership.lost().await;
         let mut denials = RecentDenials::default();
         loop {
             let join = || self.group.join(&self.payload).lease(self.lease).into_future();
-            match denials.tolerate(persist_while_full(join).await).await {
+            match denials.pause_if_refused(retry_transient_or_full(join).await).await {
                 Ok(Some(membership)) => drop(membership.lost().await),
                 Ok(None) => {}
                 Err(error) => return error,
@@ -53,7 +53,7 @@ impl Peers {
     /// Returns the expression and zone of the newest process, if they differ from those of this
     /// one.
     pub(super) async fn newer_expression(&self) -> Result<Option<String>, Error> {
-        let members = persist_while_full(|| self.group.members()).await?;
+        let members = retry_transient_or_full(|| self.group.members()).await?;
         let payloads =
             members.iter().map(|member| String::from_utf8_lossy(&member.payload).into_owned());
         let newest = payloads.filter(|payload| *payload > self.payload).max();
@@ -65,7 +65,10 @@ impl Peers {
 }
 
 /// Returns the number of a schedule's processes. Fails if one would ignore a pause or a trigger.
-pub(super) async fn count_controllable(client: &Client, name: &str) -> Result<usize, Error> {
+pub(super) async fn require_controllable_peers(
+    client: &Client,
+    name: &str,
+) -> Result<usize, Error> {
     let members = client.group(&format!("{KEY_PREFIX}{name}")).members().await?;
     let mut payloads = members.iter().map(|member| String::from_utf8_lossy(&member.payload));
     if payloads.all(|payload| {

@@ -9,8 +9,8 @@ use althing_macros::compile_once;
 use serde::{Deserialize, Serialize};
 
 use super::{Cron, pause, trigger};
-use crate::queue::operating::nearest;
-use crate::queue::retry::persist_while_full;
+use crate::queue::operating::most_similar_name;
+use crate::queue::retry::retry_transient_or_full;
 
 /// The start of the name of each schedule's key, lock and group.
 pub(super) const KEY_PREFIX: &str = "althing/schedules/";
@@ -58,14 +58,14 @@ pub(super) struct Sent {
 impl Record {
     /// Returns the stored record. If there is none, it stores a new one, for which only later ticks
     /// are due.
-    pub(super) async fn read_or_start(
+    pub(super) async fn read_or_create(
         client: &Client,
         key: &str,
         cron: &Cron,
     ) -> Result<Self, Error> {
         let kv = client.kv();
         loop {
-            if let Some(entry) = persist_while_full(|| kv.get(key)).await? {
+            if let Some(entry) = retry_transient_or_full(|| kv.get(key)).await? {
                 return Self::decode(&entry);
             }
 
@@ -78,7 +78,7 @@ impl Record {
         }
     }
 
-    pub(super) fn start(&mut self, tick: SystemTime, machine: &str, cron: &Cron) {
+    pub(super) fn mark_tick_started(&mut self, tick: SystemTime, machine: &str, cron: &Cron) {
         let abandoned = self.last.as_ref().map(|_| ABANDONED_REASON.to_owned());
         self.earlier_failure = self.outcome.take().map_or(abandoned, Result::err);
         self.last = Some((to_unix_seconds(tick), machine.to_owned()));
@@ -109,12 +109,15 @@ impl Record {
             if self.revision == 0 { write.if_absent() } else { write.if_revision(self.revision) };
 
         let kv = client.kv();
-        let mut revision = persist_while_full(|| kv.write(write.clone())).await?;
+        let mut revision = retry_transient_or_full(|| kv.write(write.clone())).await?;
 
         if revision.is_none() {
             // A repeated write fails if the first has taken effect.
-            let found =
-                persist_while_full(|| kv.get(key)).await?.as_ref().map(Self::decode).transpose()?;
+            let found = retry_transient_or_full(|| kv.get(key))
+                .await?
+                .as_ref()
+                .map(Self::decode)
+                .transpose()?;
             revision = found.filter(|found| found.nonce == self.nonce).map(|found| found.revision);
         }
         Ok(revision.map(|revision| self.revision = revision).is_some())
@@ -153,7 +156,7 @@ pub(super) async fn check_exists(client: &Client, name: &str) -> Result<(), Erro
     if names.clone().any(|known| known == name) {
         return Ok(());
     }
-    let hint = nearest(name, names).map(|similar| format!("did you mean `{similar}`?"));
+    let hint = most_similar_name(name, names).map(|similar| format!("did you mean `{similar}`?"));
     Err(Error::new(ErrorKind::NotFound, format!("the schedule `{name}` does not exist"))
         .with_hint(hint.unwrap_or_else(|| "check the name and the engine's URL".to_owned())))
 }

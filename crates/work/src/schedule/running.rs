@@ -15,11 +15,11 @@ use super::peers::Peers;
 use super::record::{Record, Sent, from_unix_seconds, to_unix_seconds};
 use super::turns::{DueTick, wait_until};
 use super::{FINISH_TIMEOUT, Missed, Schedule};
-use crate::queue::retry::{RecentDenials, persist_while_full};
+use crate::queue::retry::{RecentDenials, retry_transient_or_full};
 use crate::queue::rules::{overdue_reason, storable_reason};
 use crate::queue::{Message, Queue, check_message};
 use crate::work::roster::Source;
-use crate::work::{AttemptEnd, AttemptLimits, Ending, Failure, Interrupt, Run, Worker};
+use crate::work::{AttemptEnd, AttemptLimits, Ending, Failure, Interrupt, SourceRunner, Worker};
 
 /// A tick that has lost its lock is interrupted this long before the next tick. Half of the time is
 /// for its cleanup, and half for the clocks of other machines.
@@ -33,7 +33,7 @@ impl Schedule {
         worker: &Worker,
         destination: Option<&Queue>,
         stop: impl Future<Output = ()>,
-        act: impl Fn(Arc<Run>, DueTick) -> F,
+        act: impl Fn(Arc<SourceRunner>, DueTick) -> F,
     ) -> Result<(), Error> {
         self.validate()?;
 
@@ -42,14 +42,14 @@ impl Schedule {
             biased;
             () = &mut stop => return Ok(()),
             () = worker.slots.draining() => return Ok(()),
-            peers = self.begin() => peers?,
+            peers = self.join_and_store_cron() => peers?,
         };
 
-        let run = Run::new(worker, Source::new("schedule", self.name.clone()));
+        let run = SourceRunner::new(worker, Source::new("schedule", self.name.clone()));
         let turns = self.due_ticks(worker, destination, &peers);
         let start = |turn| act(run.clone(), turn);
         tokio::select! {
-            error = peers.stay_member() => Err(error),
+            error = peers.keep_membership() => Err(error),
             never = self.triggers.poll_forever(&self.client) => match never {},
             result = run.serve(&self.client, stop, turns, start) => result,
         }
@@ -58,7 +58,7 @@ impl Schedule {
     /// Stores the tick, runs it, and stores how it has ended.
     pub(super) async fn run_tick(
         &self,
-        run: Arc<Run>,
+        run: Arc<SourceRunner>,
         mut turn: DueTick,
         interrupt: Interrupt,
         work: impl Future<Output = Result<(), Failure>>,
@@ -70,7 +70,8 @@ impl Schedule {
         };
 
         if is_stored {
-            turn.record.outcome = Some(self.attempt(&run, &mut turn, &interrupt, work).await);
+            turn.record.outcome =
+                Some(self.supervise_tick(&run, &mut turn, &interrupt, work).await);
             if self.missed == Missed::Skip {
                 turn.record.passed =
                     to_unix_seconds(self.skip_missed(from_unix_seconds(turn.record.passed)));
@@ -79,7 +80,7 @@ impl Schedule {
                 timeout(FINISH_TIMEOUT, turn.record.store_if_unchanged(&self.client, &key)).await;
         }
 
-        turn.end().await;
+        turn.release_lock().await;
         Ok(())
     }
 
@@ -107,14 +108,16 @@ impl Schedule {
         check_message(queue.guarantees().await?, &message)?;
 
         // If the lock is lost meanwhile, its next holder sends the message.
-        if let Ok(sent) = turn.guard.run(persist_while_full(|| queue.send(message.clone()))).await {
+        if let Ok(sent) =
+            turn.guard.run(retry_transient_or_full(|| queue.send(message.clone()))).await
+        {
             sent?;
             logging::info!(schedule = self.name, tick = due, "a tick is sent");
             turn.record.outcome = Some(Ok(()));
             turn.record.store_if_unchanged(&self.client, &self.key()).await?;
         }
 
-        turn.end().await;
+        turn.release_lock().await;
         Ok(())
     }
 
@@ -128,8 +131,9 @@ impl Schedule {
             let mut denials = RecentDenials::default();
             loop {
                 let own = one_at_a_time.clone().acquire_owned().await.expect("it is never closed");
-                let turn = self.next_turn(worker, destination, peers, &mut known, own).await;
-                if let Some(turn) = denials.tolerate(turn).await? {
+                let turn =
+                    self.acquire_next_tick(worker, destination, peers, &mut known, own).await;
+                if let Some(turn) = denials.pause_if_refused(turn).await? {
                     return Ok(Some((turn, (one_at_a_time, known))));
                 }
             }
@@ -137,9 +141,9 @@ impl Schedule {
         try_unfold((Arc::new(Semaphore::new(1)), None), next).boxed()
     }
 
-    async fn attempt(
+    async fn supervise_tick(
         &self,
-        run: &Run,
+        run: &SourceRunner,
         DueTick { guard, tick, record, .. }: &mut DueTick,
         interrupt: &Interrupt,
         work: impl Future<Output = Result<(), Failure>>,
@@ -151,7 +155,7 @@ impl Schedule {
         let span = logging::info_span!("tick", schedule, tick = due);
         let deadline = self.time_limit.map(|limit| clock::now().saturating_add(limit));
         let limits = AttemptLimits {
-            lost: self.wait_until_lock_lost(guard, from_unix_seconds(record.passed)),
+            lost: self.relock_until_overlap_risk(guard, from_unix_seconds(record.passed)),
             deadline,
         };
         let reason = match run.supervise(limits, interrupt, span, work).await {
@@ -176,7 +180,7 @@ impl Schedule {
     /// The stored record keeps everybody from starting this tick again. A tick therefore outlasts
     /// its lock until the next one is due, and takes the lock again meanwhile.
     #[compile_once]
-    async fn wait_until_lock_lost(&self, guard: &mut Guard, passed: SystemTime) -> Duration {
+    async fn relock_until_overlap_risk(&self, guard: &mut Guard, passed: SystemTime) -> Duration {
         loop {
             let loss = guard.lost().await;
 

@@ -11,9 +11,9 @@ use althing_macros::compile_once;
 use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
 
-use super::peers::count_controllable;
+use super::peers::require_controllable_peers;
 use super::record::{check_exists, from_unix_seconds};
-use crate::queue::retry::persist_while_full;
+use crate::queue::retry::retry_transient_or_full;
 
 const KEY_PREFIX: &str = "althing/schedule-triggers/";
 /// The interval at which a client looks for requests.
@@ -47,7 +47,7 @@ impl Trigger {
     pub(super) async fn delete(self, client: &Client, name: &str) -> Result<(), Error> {
         let kv = client.kv();
         let write = Write::delete(key(name)).if_revision(self.revision);
-        persist_while_full(|| kv.write(write.clone())).await.map(drop)
+        retry_transient_or_full(|| kv.write(write.clone())).await.map(drop)
     }
 }
 
@@ -86,7 +86,7 @@ impl Triggers {
 pub async fn trigger(client: &Client, name: &str) -> Result<(), Error> {
     check_exists(client, name).await?;
     // The tick would otherwise start at a time that nobody expects.
-    if count_controllable(client, name).await? == 0 {
+    if require_controllable_peers(client, name).await? == 0 {
         let message = format!("no process runs the schedule `{name}`");
         return Err(Error::new(ErrorKind::NotFound, message).with_hint("start one first"));
     }

@@ -15,7 +15,7 @@ use super::record::{Record, from_unix_seconds, to_unix_seconds};
 use super::trigger::Trigger;
 use super::{FINISH_TIMEOUT, Missed, Schedule, Tick};
 use crate::queue::Queue;
-use crate::queue::retry::persist_while_full;
+use crate::queue::retry::retry_transient_or_full;
 use crate::work::Worker;
 
 /// How late a tick can start under [`Missed::Skip`], and how far ahead a stored tick can be
@@ -28,7 +28,7 @@ const PREVIOUS_MESSAGE_POLL: Backoff =
     Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 /// How long before a tick a process restores a record that the engine has lost. Once the tick is
 /// due, only the lost record could tell whether another process has started it.
-const RESTORE_BEFORE_TICK: Duration = Duration::from_secs(2);
+const RECORD_RESTORE_LEAD_TIME: Duration = Duration::from_secs(2);
 
 /// A tick that is due, with the lock, and a record that has the tick but is not stored yet.
 pub(super) struct DueTick {
@@ -45,7 +45,7 @@ pub(super) struct DueTick {
 
 impl DueTick {
     #[compile_once]
-    pub(super) async fn end(self) {
+    pub(super) async fn release_lock(self) {
         // If the release fails, the lease expires.
         let _ = timeout(FINISH_TIMEOUT, self.guard.release()).await;
     }
@@ -55,13 +55,13 @@ impl Schedule {
     /// Joins the other processes, and stores the expression if it is new. No earlier tick of a new
     /// expression counts as missed.
     #[compile_once]
-    pub(super) async fn begin(&self) -> Result<Peers, Error> {
+    pub(super) async fn join_and_store_cron(&self) -> Result<Peers, Error> {
         let key = self.key();
         let schedule = &self.name;
         let peers = Peers::join(self.client.group(&key), self.lease, &self.cron).await?;
 
         loop {
-            let mut record = Record::read_or_start(&self.client, &key, &self.cron).await?;
+            let mut record = Record::read_or_create(&self.client, &key, &self.cron).await?;
             if from_unix_seconds(record.passed) > clock::system_time() + LATENESS_TOLERANCE {
                 let until = self.cron.format(from_unix_seconds(record.passed));
                 let remedy = "correct the clocks, and delete the schedule";
@@ -85,7 +85,7 @@ impl Schedule {
     /// Waits until a tick is due that no other process has taken. `known` is the record that this
     /// process has read last.
     #[compile_once]
-    pub(super) async fn next_turn(
+    pub(super) async fn acquire_next_tick(
         &self,
         worker: &Worker,
         destination: Option<&Queue>,
@@ -113,19 +113,19 @@ impl Schedule {
             let trigger = self.pending_trigger(&record).await?;
             let is_due =
                 trigger.is_some() || self.cron.next_after(passed).is_some_and(|next| next <= now);
-            let is_behind = is_due && self.is_behind(destination, &record).await?;
+            let is_behind = is_due && self.is_previous_unfinished(destination, &record).await?;
 
             if let Some(times) = peers.newer_expression().await? {
                 let schedule = &self.name;
                 logging::warn!(schedule, times, "a newer process has other times; standing by");
             } else if !is_behind
                 && let Some(time) =
-                    trigger.map(Trigger::time).or_else(|| self.apply_missed_rule(passed, now))
+                    trigger.map(Trigger::time).or_else(|| self.choose_due_tick(passed, now))
             {
                 // An extra tick replaces none of the others.
                 record.passed = to_unix_seconds(if trigger.is_some() { passed } else { time });
                 record.trigger = trigger.map(|trigger| trigger.id).or(record.trigger);
-                record.start(time, &worker.machine, &self.cron);
+                record.mark_tick_started(time, &worker.machine, &self.cron);
                 record.time_limit = self.time_limit;
                 let tick = Tick { time, token: guard.token() };
                 return Ok(DueTick {
@@ -147,7 +147,7 @@ impl Schedule {
             let id = record.message.as_deref();
             logging::warn!(schedule = self.name, id, "a tick waits for the message before it");
             let mut backoff = PREVIOUS_MESSAGE_POLL;
-            while self.is_behind(destination, &record).await? {
+            while self.is_previous_unfinished(destination, &record).await? {
                 backoff.pause().await;
             }
 
@@ -160,13 +160,13 @@ impl Schedule {
     #[compile_once]
     pub(super) async fn lock(&self) -> Result<Guard, Error> {
         let lock = self.client.lock(&self.key());
-        persist_while_full(|| lock.acquire().lease(self.lease).into_future()).await
+        retry_transient_or_full(|| lock.acquire().lease(self.lease).into_future()).await
     }
 
     /// Drops the ticks after `passed` up to now, and returns the new value of `passed`.
     pub(super) fn skip_missed(&self, passed: SystemTime) -> SystemTime {
         let now = clock::system_time();
-        if let Some((from, until)) = self.format_range(passed, now) {
+        if let Some((from, until)) = self.format_skipped_range(passed, now) {
             logging::warn!(schedule = self.name, from, until, "missed ticks are skipped");
         }
         passed.max(now)
@@ -174,16 +174,20 @@ impl Schedule {
 
     /// Like [`Self::skip_missed`], for the ticks of a pause.
     async fn skip_paused(&self, passed: SystemTime, now: SystemTime) -> Result<SystemTime, Error> {
-        let pause = persist_while_full(|| Pause::read(&self.client, &self.name)).await?;
+        let pause = retry_transient_or_full(|| Pause::read(&self.client, &self.name)).await?;
         let end = pause.skips_until(now);
-        if let Some((from, until)) = self.format_range(passed, end) {
+        if let Some((from, until)) = self.format_skipped_range(passed, end) {
             logging::info!(schedule = self.name, from, until, "ticks are skipped for a pause");
         }
         Ok(passed.max(end))
     }
 
     /// Formats the first tick after `passed`, and `end`, unless that tick is later.
-    fn format_range(&self, passed: SystemTime, end: SystemTime) -> Option<(String, String)> {
+    fn format_skipped_range(
+        &self,
+        passed: SystemTime,
+        end: SystemTime,
+    ) -> Option<(String, String)> {
         let first = self.cron.next_after(passed).filter(|first| *first <= end)?;
         Some((self.cron.format(first), self.cron.format(end)))
     }
@@ -201,8 +205,8 @@ impl Schedule {
             }
         };
 
-        if clock::system_time() < due - RESTORE_BEFORE_TICK {
-            if !reaches(due - RESTORE_BEFORE_TICK).await {
+        if clock::system_time() < due - RECORD_RESTORE_LEAD_TIME {
+            if !reaches(due - RECORD_RESTORE_LEAD_TIME).await {
                 return Ok(());
             }
             self.read_record(known).await?;
@@ -214,7 +218,8 @@ impl Schedule {
 
     /// Returns a request whose tick has not started, and deletes one whose tick has.
     async fn pending_trigger(&self, record: &Record) -> Result<Option<Trigger>, Error> {
-        let mut trigger = persist_while_full(|| Trigger::read(&self.client, &self.name)).await?;
+        let mut trigger =
+            retry_transient_or_full(|| Trigger::read(&self.client, &self.name)).await?;
         if let Some(served) = trigger.take_if(|trigger| Some(trigger.id) == record.trigger) {
             served.delete(&self.client, &self.name).await?;
         }
@@ -223,14 +228,14 @@ impl Schedule {
 
     /// Reads the record, and warns if any process has created it anew since the `known` one.
     async fn read_record(&self, known: &mut Option<Record>) -> Result<Record, Error> {
-        let record = Record::read_or_start(&self.client, &self.key(), &self.cron).await?;
+        let record = Record::read_or_create(&self.client, &self.key(), &self.cron).await?;
         if let Some(before) = known.replace(record.clone())
             && let Some(created) = record.created.filter(|created| Some(*created) != before.created)
         {
             let schedule = &self.name;
             logging::warn!(schedule, "the schedule was deleted, or the engine has lost its data");
-            if let Some((from, until)) =
-                self.format_range(from_unix_seconds(before.passed), from_unix_seconds(created))
+            if let Some((from, until)) = self
+                .format_skipped_range(from_unix_seconds(before.passed), from_unix_seconds(created))
             {
                 logging::warn!(schedule, from, until, "ticks that may not have run are skipped");
             }
@@ -239,17 +244,21 @@ impl Schedule {
     }
 
     /// Returns whether a tick must wait, because the message of the one before is unfinished.
-    async fn is_behind(&self, destination: Option<&Queue>, record: &Record) -> Result<bool, Error> {
+    async fn is_previous_unfinished(
+        &self,
+        destination: Option<&Queue>,
+        record: &Record,
+    ) -> Result<bool, Error> {
         match destination.zip(record.message.as_deref()) {
             Some((queue, id)) if self.missed != Missed::All => {
-                persist_while_full(|| queue.is_unfinished(id)).await
+                retry_transient_or_full(|| queue.is_unfinished(id)).await
             }
             _ => Ok(false),
         }
     }
 
     /// Applies the rule for missed ticks, and logs those that it drops.
-    fn apply_missed_rule(&self, passed: SystemTime, now: SystemTime) -> Option<SystemTime> {
+    fn choose_due_tick(&self, passed: SystemTime, now: SystemTime) -> Option<SystemTime> {
         let first = self.cron.next_after(passed).filter(|first| *first <= now)?;
 
         let (since, count) = match self.missed {

@@ -108,7 +108,7 @@ impl Attempt {
 
     /// Makes it the step of a saga, which takes a result and has its own rule for retries.
     #[doc(hidden)]
-    pub fn make_step(&mut self) {
+    pub fn mark_as_saga_step(&mut self) {
         self.result = Some(Arc::default());
         self.is_last = false;
     }

@@ -13,9 +13,9 @@ use futures_util::stream::{BoxStream, try_unfold};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
-use super::failure::Next;
+use super::failure::FailureAction;
 use super::roster::Source;
-use super::run::{AttemptEnd, AttemptLimits, Run, drained_error, spawn_aborting_on_drop};
+use super::run::{AttemptEnd, AttemptLimits, SourceRunner, drained_error, spawn_aborting_on_drop};
 use super::{Attempt, Ending, Failure, Interrupt, Worker};
 use crate::queue::retry::RecentDenials;
 use crate::queue::{Consumer, Delivery, Settled};
@@ -23,7 +23,7 @@ use crate::queue::{Consumer, Delivery, Settled};
 /// An attempt leaves a record once it has run this long.
 const LONG_ATTEMPT_THRESHOLD: Duration = Duration::from_secs(5);
 /// The least time between two counts of the messages that a rate holds back.
-const COUNT_INTERVAL: Duration = Duration::from_secs(1);
+const BACKLOG_CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// A worker and the consumer that feeds it. [`Worker::consume`] creates it.
 #[derive(Debug)]
@@ -89,12 +89,12 @@ impl Consuming {
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
-        self.run_admitted(|_| Ok(()), move |(), attempt| handler(attempt)).await
+        self.run_with_admission(|_| Ok(()), move |(), attempt| handler(attempt)).await
     }
 
     /// Like [`Self::run`]. A message for which `admit` fails ends that way, without its handler.
     #[doc(hidden)]
-    pub async fn run_admitted<T: Send + 'static, F>(
+    pub async fn run_with_admission<T: Send + 'static, F>(
         self,
         admit: impl Fn(&mut Delivery) -> Result<T, Failure> + Send + Sync + 'static,
         handler: impl Fn(T, Attempt) -> F + Send + Sync + 'static,
@@ -103,13 +103,13 @@ impl Consuming {
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
         let Self { worker, consumer, intake, confirms } = self;
-        let run = Run::new(&worker, Source::new("queue", consumer.describe_groups()));
+        let run = SourceRunner::new(&worker, Source::new("queue", consumer.describe_groups()));
 
         let handler = Arc::new(handler);
         let start = |offer| {
             spawn_aborting_on_drop(run_attempt(run.clone(), offer, handler.clone(), confirms))
         };
-        let offers = offers(&worker, &consumer, intake, admit);
+        let offers = admitted_messages(&worker, &consumer, intake, admit);
         let result = run.serve(&consumer.client, pending(), offers, start).await;
 
         consumer.close().await;
@@ -159,16 +159,16 @@ impl Consumer {
         handler: impl AsyncFn(&Delivery) -> Result<(), E>,
     ) -> Result<(), Error> {
         let worker = Worker::new(concurrency.try_into().unwrap_or(u32::MAX));
-        let run = Run::new(&worker, Source::new("queue", self.describe_groups()));
+        let run = SourceRunner::new(&worker, Source::new("queue", self.describe_groups()));
 
-        let offers = offers(&worker, self, IntakeRules::default(), |_| Ok(()));
-        let start = |offer| borrowed_attempt(&run, offer, &handler);
+        let offers = admitted_messages(&worker, self, IntakeRules::default(), |_| Ok(()));
+        let start = |offer| run_borrowed_attempt(&run, offer, &handler);
         run.serve(&self.client, stop, offers, start).await
     }
 }
 
 async fn run_attempt<T, F: Future<Output = Result<(), Failure>>>(
-    run: Arc<Run>,
+    run: Arc<SourceRunner>,
     AdmittedMessage { mut delivery, slot, admitted }: AdmittedMessage<T>,
     handler: Arc<impl Fn(T, Attempt) -> F>,
     confirms: bool,
@@ -186,8 +186,8 @@ async fn run_attempt<T, F: Future<Output = Result<(), Failure>>>(
     Ok(())
 }
 
-async fn borrowed_attempt<E: fmt::Display>(
-    run: &Run,
+async fn run_borrowed_attempt<E: fmt::Display>(
+    run: &SourceRunner,
     AdmittedMessage { delivery, slot, .. }: AdmittedMessage<()>,
     handler: &impl AsyncFn(&Delivery) -> Result<(), E>,
 ) -> Result<(), Error> {
@@ -203,7 +203,7 @@ fn attempt_limits(delivery: &Delivery) -> AttemptLimits<impl Future<Output = Dur
     let lost = async {
         tokio::select! {
             rest = delivery.lease_lost() => return rest,
-            () = sleep(LONG_ATTEMPT_THRESHOLD) => delivery.store_attempt_record(None),
+            () = sleep(LONG_ATTEMPT_THRESHOLD) => delivery.queue_attempt_record(None),
         }
         delivery.lease_lost().await
     };
@@ -213,7 +213,7 @@ fn attempt_limits(delivery: &Delivery) -> AttemptLimits<impl Future<Output = Dur
 /// Stores the outcome. A message with only one attempt waits until it is stored, because a crash in
 /// the next handler would otherwise make it dead.
 async fn store_outcome(
-    run: &Run,
+    run: &SourceRunner,
     delivery: Delivery,
     finish: AttemptEnd<(), Failure>,
     confirms: bool,
@@ -222,7 +222,9 @@ async fn store_outcome(
     match &finish {
         AttemptEnd::Returned(Ok(())) => note(None),
         AttemptEnd::Returned(Err(Failure {
-            next: Next::Retry(_) | Next::Reject, reason, ..
+            next: FailureAction::Retry(_) | FailureAction::Reject,
+            reason,
+            ..
         }))
         | AttemptEnd::Panicked(reason) => note(Some(reason)),
         AttemptEnd::Interrupted(Ending::TimeLimit, _) => note(Some("it exceeded its time limit")),
@@ -247,35 +249,35 @@ async fn store_outcome(
 fn settle(delivery: Delivery, finish: AttemptEnd<(), Failure>) -> Settled {
     match finish {
         AttemptEnd::Returned(Ok(())) => delivery.done(),
-        AttemptEnd::Returned(Err(failure)) => fail(delivery, failure),
+        AttemptEnd::Returned(Err(failure)) => settle_failure(delivery, failure),
         AttemptEnd::Panicked(message) => delivery.retry(format!("the handler panicked: {message}")),
         AttemptEnd::Interrupted(Ending::Stop, _) => delivery.release(),
         AttemptEnd::Interrupted(Ending::TimeLimit, Some(failure)) => {
-            fail(delivery, Failure { next: Next::Retry(None), ..failure })
+            settle_failure(delivery, Failure { next: FailureAction::Retry(None), ..failure })
         }
         AttemptEnd::Interrupted(Ending::TimeLimit | Ending::Lost, _) => delivery.give_up(),
     }
 }
 
-fn fail(mut delivery: Delivery, Failure { next, reason, detail }: Failure) -> Settled {
+fn settle_failure(mut delivery: Delivery, Failure { next, reason, detail }: Failure) -> Settled {
     delivery.labels.detail = detail;
     match next {
-        Next::Retry(None) => delivery.retry(reason),
-        Next::Retry(Some(delay)) => delivery.retry_after(delay, reason),
-        Next::Reject => delivery.reject(reason),
-        Next::Postpone(delay) => delivery.postpone(delay, reason),
-        Next::Release => delivery.release(),
+        FailureAction::Retry(None) => delivery.retry(reason),
+        FailureAction::Retry(Some(delay)) => delivery.retry_after(delay, reason),
+        FailureAction::Reject => delivery.reject(reason),
+        FailureAction::Postpone(delay) => delivery.postpone(delay, reason),
+        FailureAction::Release => delivery.release(),
     }
 }
 
-fn offers<'a, T: Send + 'static>(
+fn admitted_messages<'a, T: Send + 'static>(
     worker: &'a Worker,
     consumer: &'a Consumer,
     intake: IntakeRules,
     admit: impl Fn(&mut Delivery) -> Result<T, Failure> + Send + Sync + 'static,
 ) -> BoxStream<'a, Result<AdmittedMessage<T>, Error>> {
     if worker.slots.count > 1 {
-        consumer.isolate();
+        consumer.enable_crash_isolation();
     }
 
     let receiver = MessageSource { worker, consumer, intake, admit };
@@ -306,7 +308,9 @@ impl<A> MessageSource<'_, A> {
         let mut denials = RecentDenials::default();
         loop {
             self.worker.slots.wait_for_free_slot().await;
-            let Some(received) = denials.tolerate(self.receive().await).await? else { continue };
+            let Some(received) = denials.pause_if_refused(self.receive().await).await? else {
+                continue;
+            };
             let Some(mut delivery) = received else { return Ok(None) };
 
             delivery.release_on_drop();
@@ -314,11 +318,13 @@ impl<A> MessageSource<'_, A> {
 
             match (self.admit)(&mut delivery) {
                 Ok(admitted) => {
-                    let Some(slot) = self.worker.slots.take(1).await else { continue };
+                    let Some(slot) = self.worker.slots.acquire_or_time_out(1).await else {
+                        continue;
+                    };
                     delivery.allow_cleanup(self.worker.cleanup);
                     return Ok(Some(AdmittedMessage { delivery, slot, admitted }));
                 }
-                Err(failure) => fail(delivery, failure).detach(),
+                Err(failure) => settle_failure(delivery, failure).detach(),
             }
         }
     }
@@ -332,13 +338,15 @@ impl<A> MessageSource<'_, A> {
             let received = tokio::select! {
                 biased;
                 delivery = self.consumer.receive() => Some(delivery?),
-                () = self.consumer.holds_nothing() => self.consumer.receive_within(idle_max).await?,
+                () = self.consumer.wait_until_nothing_held() => {
+                    self.consumer.receive_within(idle_max).await?
+                }
             };
 
-            if received.is_some() || !self.consumer.is_held_back().await? {
+            if received.is_some() || !self.consumer.is_rate_limited().await? {
                 return Ok(received);
             }
-            idle_max = idle_max.max(COUNT_INTERVAL);
+            idle_max = idle_max.max(BACKLOG_CHECK_INTERVAL_MIN);
         }
     }
 }

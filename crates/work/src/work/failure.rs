@@ -9,14 +9,14 @@ use std::time::Duration;
 /// Every error converts into a retry that keeps the error's causes, so `?` works in a handler.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    pub(crate) next: Next,
+    pub(crate) next: FailureAction,
     pub(super) reason: String,
     pub(super) detail: Option<String>,
 }
 
 /// What becomes of a message whose attempt has not succeeded.
 #[derive(Clone, Copy, Debug)]
-pub enum Next {
+pub enum FailureAction {
     /// It runs again after this time, or after the back-off.
     Retry(Option<Duration>),
     /// It becomes a dead letter.
@@ -30,28 +30,28 @@ pub enum Next {
 impl Failure {
     /// The attempt has failed. The next starts after the back-off, unless this was the last.
     pub fn retry(reason: impl fmt::Display) -> Self {
-        Self::new(Next::Retry(None), &reason)
+        Self::new(FailureAction::Retry(None), &reason)
     }
 
     /// Like [`Failure::retry`], with this delay instead of the back-off.
     pub fn retry_after(delay: Duration, reason: impl fmt::Display) -> Self {
-        Self::new(Next::Retry(Some(delay)), &reason)
+        Self::new(FailureAction::Retry(Some(delay)), &reason)
     }
 
     /// The message is dead now, because another attempt cannot succeed. A step of a saga is
     /// refused instead.
     pub fn reject(reason: impl fmt::Display) -> Self {
-        Self::new(Next::Reject, &reason)
+        Self::new(FailureAction::Reject, &reason)
     }
 
     /// The message returns after `delay`, and this attempt does not count.
     pub fn postpone(delay: Duration, reason: impl fmt::Display) -> Self {
-        Self::new(Next::Postpone(delay), &reason)
+        Self::new(FailureAction::Postpone(delay), &reason)
     }
 
     /// The message is ready again at once, and this attempt does not count.
     pub fn release(reason: impl fmt::Display) -> Self {
-        Self::new(Next::Release, &reason)
+        Self::new(FailureAction::Release, &reason)
     }
 
     /// Adds text that only the [record](crate::queue::AttemptRecord) keeps, such as a traceback.
@@ -60,14 +60,14 @@ impl Failure {
         Self { detail: Some(detail.into()), ..self }
     }
 
-    fn new(next: Next, reason: &dyn fmt::Display) -> Self {
+    fn new(next: FailureAction, reason: &dyn fmt::Display) -> Self {
         // In this form, the errors of anyhow and eyre print their causes.
         Self { next, reason: format!("{reason:#}"), detail: None }
     }
 
     /// Returns what becomes of the message.
     #[doc(hidden)]
-    pub const fn next_action(&self) -> Next {
+    pub const fn next_action(&self) -> FailureAction {
         self.next
     }
 }

@@ -41,7 +41,7 @@ impl Metrics {
         self.running.increment(change);
     }
 
-    pub(super) fn count<T, E>(&self, finish: &AttemptEnd<T, E>) {
+    pub(super) fn count_attempt_end<T, E>(&self, finish: &AttemptEnd<T, E>) {
         let outcome = match finish {
             AttemptEnd::Returned(Ok(_)) => 0,
             AttemptEnd::Returned(Err(_)) => 1,

@@ -17,12 +17,12 @@ use std::time::Duration;
 
 pub use attempt::Attempt;
 pub use consuming::Consuming;
-pub use failure::{Failure, Next};
+pub use failure::{Failure, FailureAction};
 pub use interrupt::{Ending, Interrupt};
 #[cfg(feature = "schedules")]
 pub(crate) use run::drained_error;
 #[cfg(any(feature = "jobs", feature = "schedules"))]
-pub(crate) use run::{AttemptEnd, AttemptLimits, Run, spawn_aborting_on_drop};
+pub(crate) use run::{AttemptEnd, AttemptLimits, SourceRunner, spawn_aborting_on_drop};
 pub use slots::Slots;
 
 use self::slots::Phase;
@@ -51,7 +51,7 @@ impl Worker {
     pub fn new(slots: impl Into<Slots>) -> Self {
         Self {
             slots: slots.into(),
-            machine: crate::machine::name().into(),
+            machine: crate::machine::host_name().into(),
             grace: Duration::MAX,
             cleanup: Duration::ZERO,
             is_listed: true,
@@ -105,10 +105,10 @@ impl Worker {
     #[doc(hidden)]
     pub async fn out_of_grace(&self) {
         self.stopping().await;
-        self.pass_grace().await;
+        self.wait_out_grace().await;
     }
 
-    async fn pass_grace(&self) {
+    async fn wait_out_grace(&self) {
         if !self.grace.is_zero() {
             let _ = tokio::time::timeout(self.grace, self.slots.wait_for_phase(Phase::Interrupted))
                 .await;

@@ -116,7 +116,7 @@ pub struct Recent {
     pub failed: u32,
     /// Those that have failed since the last success.
     pub streak: u32,
-    /// The start of the last failure's reason.
+    /// The line that best sums up the last failure's reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
@@ -132,7 +132,7 @@ pub async fn list(althing: &impl AsClient) -> Result<Vec<Entry>, Error> {
             let payload: Value = serde_json::from_slice(&member.payload).unwrap_or_default();
             let Ok(entry) = Entry::deserialize(&payload) else { continue };
             entries.push(Entry {
-                request_key: section.request_key(member.token),
+                request_key: section.drain_request_key(member.token),
                 runs_jobs: section.group == JOB_WORKERS.group,
                 confirms: payload.get("sources").is_some(),
                 ..entry
@@ -191,7 +191,7 @@ impl Source {
 }
 
 impl RosterSection {
-    fn request_key(&self, worker: Token) -> String {
+    fn drain_request_key(&self, worker: Token) -> String {
         format!("{}{worker}", self.requests)
     }
 }
@@ -220,9 +220,9 @@ struct Publisher {
 
 impl Publisher {
     /// Drains `worker` if an operator has asked for that, and confirms by deleting the request.
-    async fn take_request(&self, membership: &Guard, worker: &Worker) -> Result<(), Error> {
+    async fn handle_drain_request(&self, membership: &Guard, worker: &Worker) -> Result<(), Error> {
         let kv = self.client.kv();
-        let key = self.section.request_key(membership.token());
+        let key = self.section.drain_request_key(membership.token());
         if kv.get(&key).await?.is_some() {
             // The drain can end the process, so the confirmation goes first.
             let _drain = scopeguard::guard((), |()| worker.slots.drain());
@@ -249,10 +249,9 @@ impl ListedSources {
     fn publisher(&self, client: &Client, section: &'static RosterSection) -> Arc<Publisher> {
         let mut publishers = self.publishers.lock();
         publishers.retain(|known| known.strong_count() > 0);
-        let known = publishers
-            .iter()
-            .filter_map(Weak::upgrade)
-            .find(|known| known.client.is_same(client) && known.section.group == section.group);
+        let known = publishers.iter().filter_map(Weak::upgrade).find(|known| {
+            known.client.is_same_connection(client) && known.section.group == section.group
+        });
 
         known.unwrap_or_else(|| {
             let new = Arc::new(Publisher { client: client.clone(), section, guard: None.into() });
@@ -315,7 +314,7 @@ impl Membership {
         sleep(section.first_pause).await;
 
         loop {
-            match self.publish(&mut guard, &mut published).await {
+            match self.publish_and_handle_drain(&mut guard, &mut published).await {
                 Err(error) if error.kind() == ErrorKind::Unsupported => return pending().await,
                 Err(error) => logging::debug!(%error, "cannot update the list of workers"),
                 Ok(()) => {}
@@ -331,13 +330,13 @@ impl Membership {
         let Some(guard) = publisher.guard.get_mut().take() else { return };
 
         let leave = async {
-            publisher.take_request(&guard, &self.worker).await?;
+            publisher.handle_drain_request(&guard, &self.worker).await?;
             guard.release().await
         };
         let _ = timeout(LEAVE_TIMEOUT, leave).await;
     }
 
-    async fn publish(
+    async fn publish_and_handle_drain(
         &self,
         guard: &mut Option<Guard>,
         published: &mut Vec<u8>,
@@ -346,7 +345,7 @@ impl Membership {
 
         // A request can have come for a membership that has expired since.
         if let Some(guard) = guard {
-            self.publisher.take_request(guard, &self.worker).await?;
+            self.publisher.handle_drain_request(guard, &self.worker).await?;
         }
         guard.take_if(|guard| guard.check().is_err());
 

@@ -25,7 +25,7 @@ use super::{Ending, Interrupt, Worker};
 
 /// The work of one worker for one source.
 #[derive(Debug)]
-pub(crate) struct Run {
+pub(crate) struct SourceRunner {
     pub(crate) worker: Worker,
     pub(crate) is_interrupted: watch::Sender<bool>,
     pub(super) activity: Arc<Activity>,
@@ -50,7 +50,7 @@ pub(crate) enum AttemptEnd<T, E> {
     Interrupted(Ending, Option<E>),
 }
 
-impl Run {
+impl SourceRunner {
     pub(crate) fn new(worker: &Worker, source: Source) -> Arc<Self> {
         Arc::new(Self {
             worker: worker.clone(),
@@ -70,7 +70,7 @@ impl Run {
         start: impl Fn(T) -> F,
     ) -> Result<(), Error> {
         let membership = Membership::new(&self.worker, client, &self.activity);
-        membership.stay_listed_during(pin!(self.start_and_finish(stop, offers, start))).await
+        membership.stay_listed_during(pin!(self.dispatch_attempts(stop, offers, start))).await
     }
 
     /// Runs `work` until it returns, panics or must end.
@@ -83,10 +83,10 @@ impl Run {
     ) -> AttemptEnd<T, E> {
         let mut running = RunningAttemptGuard::new(self, interrupt);
         let work = pin!(AssertUnwindSafe(work.instrument(span)).catch_unwind());
-        let finish = self.watch(limits, interrupt, work).await;
+        let finish = self.await_or_interrupt(limits, interrupt, work).await;
 
         running.has_finished = true;
-        self.metrics.count(&finish);
+        self.metrics.count_attempt_end(&finish);
         finish
     }
 
@@ -99,7 +99,7 @@ impl Run {
         let _ = self.is_interrupted.subscribe().wait_for(|is_set| *is_set).await;
     }
 
-    async fn start_and_finish<T, F: Future<Output = Result<(), Error>>>(
+    async fn dispatch_attempts<T, F: Future<Output = Result<(), Error>>>(
         &self,
         stop: impl Future<Output = ()>,
         offers: impl Stream<Item = Result<T, Error>>,
@@ -148,12 +148,12 @@ impl Run {
                 () = self.worker.stopping() => {}
             }
         }
-        self.worker.pass_grace().await;
+        self.worker.wait_out_grace().await;
         self.interrupt();
         pending().await
     }
 
-    async fn watch<T, E>(
+    async fn await_or_interrupt<T, E>(
         &self,
         AttemptLimits { lost, deadline }: AttemptLimits<impl Future<Output = Duration>>,
         interrupt: &Interrupt,
@@ -193,13 +193,13 @@ impl Run {
 /// Counts one attempt as running. If the attempt is cancelled, it raises the interrupt, which tells
 /// work on other threads to end.
 struct RunningAttemptGuard<'a> {
-    run: &'a Run,
+    run: &'a SourceRunner,
     interrupt: &'a Interrupt,
     has_finished: bool,
 }
 
 impl<'a> RunningAttemptGuard<'a> {
-    fn new(run: &'a Run, interrupt: &'a Interrupt) -> Self {
+    fn new(run: &'a SourceRunner, interrupt: &'a Interrupt) -> Self {
         run.activity.running.fetch_add(1, Ordering::Relaxed);
         run.metrics.add_running(1);
         Self { run, interrupt, has_finished: false }

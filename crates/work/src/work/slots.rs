@@ -86,7 +86,7 @@ impl Slots {
     }
 
     /// Takes slots for claimed work. Returns `None` if that work should go back to other workers.
-    pub(crate) async fn take(&self, count: u32) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn acquire_or_time_out(&self, count: u32) -> Option<OwnedSemaphorePermit> {
         match self.permits.clone().try_acquire_many_owned(count) {
             Ok(permit) => Some(permit),
             Err(_) => timeout(SLOT_WAIT_AFTER_CLAIM, self.acquire(count)).await.ok(),

@@ -177,9 +177,9 @@ impl Connection {
     pub(super) async fn is_full(&self) -> Failure {
         let Some(file) = &self.file else { return pending().await };
         loop {
-            althing::next_refusal_for_room().await;
+            althing::next_store_full_error().await;
             sleep(FULL_PATIENCE).await;
-            if let Ok(error) = timeout(FULL_PATIENCE, althing::next_refusal_for_room()).await {
+            if let Ok(error) = timeout(FULL_PATIENCE, althing::next_store_full_error()).await {
                 let delete = self.command("job delete NAME");
                 return Failure::new(Kind::Other, format!("the disk of {:?} is full", file.path))
                     .cause(error.message())

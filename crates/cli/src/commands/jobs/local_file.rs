@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use althing::EngineUrl;
 use althing::resolver::Store;
-use althing_command_jobs::scratch::room_of;
+use althing_command_jobs::scratch::free_bytes;
 use rusqlite::{Connection, OpenFlags};
 use rustix::fs::{FallocateFlags, fallocate};
 
@@ -38,7 +38,7 @@ impl LocalFile {
 
     /// Returns the free bytes of its disk.
     pub(super) fn room(&self) -> Option<u64> {
-        room_of(self.path.parent()?)
+        free_bytes(self.path.parent()?)
     }
 
     pub(super) fn is_full(&self) -> bool {

@@ -88,15 +88,15 @@ impl<R: Replica, A: Application> Driver<R, A> {
             &mut self.progress,
         )?;
 
-        self.follow_progress(now);
+        self.handle_applied_entries(now);
         Ok(())
     }
 
-    pub(super) fn on_finished(&mut self, finished: A::Finished) -> Result<(), NodeError> {
+    pub(super) fn on_apply_finished(&mut self, finished: A::Finished) -> Result<(), NodeError> {
         let now = self.clock.now();
         self.application.finish(now, finished, &mut self.progress)?;
         self.delayed_through = self.commit;
-        self.follow_progress(now);
+        self.handle_applied_entries(now);
         // The next step can make it busy again at once, so these get no other chance.
         self.call(now, |application, context| application.propose_due(context));
         self.save_snapshot_if_due(now)
@@ -114,7 +114,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         self.reads.on_applied(self.progress.applied.index);
     }
 
-    fn follow_progress(&mut self, now: Time) {
+    fn handle_applied_entries(&mut self, now: Time) {
         if let Some((index, configuration)) = self.progress.configuration.take() {
             self.shared.publish_committed_configuration(index, configuration);
         }
@@ -123,7 +123,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
                 application
                     .on_leadership_applied(now, context.leads_under(ballot).then_some(ballot));
             });
-            self.propose_identity(now);
+            self.propose_cluster_identity(now);
         }
         if let Some(request) =
             self.pending_hash.take_if(|request| request.index == self.progress.applied.index)

@@ -46,7 +46,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
             return;
         }
 
-        self.report_verdict();
+        self.report_or_postpone_verdict();
         self.corruption_check = None;
         if !is_leader {
             return;
@@ -108,7 +108,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         let Some(corruption_check) = &mut self.corruption_check else { return };
         corruption_check.record_hash(from, index, hash);
         if corruption_check.is_complete() {
-            self.report_verdict();
+            self.report_or_postpone_verdict();
             self.corruption_check = None;
         }
     }
@@ -119,7 +119,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         self.check_postponements <= POSTPONEMENTS_MAX
     }
 
-    fn report_verdict(&mut self) {
+    fn report_or_postpone_verdict(&mut self) {
         let Some(corruption_check) = &self.corruption_check else { return };
         if corruption_check.is_undecided() && self.check_postponements < POSTPONEMENTS_MAX {
             self.check_postponements += 1;

@@ -13,7 +13,7 @@ use crate::runtime::snapshots::AnyState;
 pub(crate) enum Event {
     /// The log is durable up to this write.
     Persisted(Op),
-    /// Writing the log failed. The node stops.
+    /// Writing the log failed, or the thread of the log or of snapshots panicked. The node stops.
     LogFailed(String),
     /// Writing a snapshot finished or failed.
     SnapshotSaved { id: LogId, outcome: Result<(), String> },

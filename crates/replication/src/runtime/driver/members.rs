@@ -174,7 +174,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
 
     /// Gives the cluster its identity if this node leads. It waits until an upgrade is complete,
     /// because a member that has stored the identity cannot go back to an older version.
-    pub(super) fn propose_identity(&mut self, now: Time) {
+    pub(super) fn propose_cluster_identity(&mut self, now: Time) {
         if self.leader != Some(self.shared.node) {
             return;
         }

@@ -59,17 +59,17 @@ impl<R: Replica, A: Application> Driver<R, A> {
     }
 
     /// Requests, renews or releases this node's turn at saving a snapshot.
-    pub(super) fn propose_turn_message(&mut self, now: Time) {
+    pub(super) fn update_snapshot_turn(&mut self, now: Time) {
         let activity = match self.progress.since_snapshot.saving {
             Some(_) => SnapshotActivity::Saving,
             None if self.is_snapshot_due(now) => SnapshotActivity::Waiting,
             None => SnapshotActivity::Idle,
         };
         let is_shared = activity != SnapshotActivity::Idle && self.needs_turn();
-        self.send_turn_message(now, if is_shared { activity } else { SnapshotActivity::Idle });
+        self.poll_and_propose_turn(now, if is_shared { activity } else { SnapshotActivity::Idle });
     }
 
-    fn send_turn_message(&mut self, now: Time, activity: SnapshotActivity) {
+    fn poll_and_propose_turn(&mut self, now: Time, activity: SnapshotActivity) {
         if let Some(message) = self.progress.snapshot_turns.poll(now, activity) {
             // A lost request is repeated, and a turn whose release is lost expires.
             let _ = self.replica.propose(now, self.shared.next_proposal_id(), message.encode());
@@ -122,7 +122,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
             // The log still has all entries, and the next snapshot may succeed.
             Err(why) => tracing::warn!("cannot save snapshot {id}: {why}"),
         }
-        self.send_turn_message(now, SnapshotActivity::Idle);
+        self.poll_and_propose_turn(now, SnapshotActivity::Idle);
     }
 
     fn is_snapshot_due(&self, now: Time) -> bool {

@@ -165,7 +165,7 @@ async fn no_request_times_out_behind_a_busy_application() {
         driver.step().expect("nothing fails");
         driver.run_periodic_tasks(after_the_timeout);
         let finished = driver.application.finished().await.expect("it is busy");
-        driver.on_finished(finished).expect("nothing fails");
+        driver.on_apply_finished(finished).expect("nothing fails");
         driver.run_periodic_tasks(after_the_timeout);
         assert_eq!(driver.progress.proposals.len(), waiting);
     }

@@ -75,12 +75,12 @@ impl<T> RequestSender<T> {
         request: impl FnOnce(Responder<O>) -> T,
     ) -> Result<O, RequestError> {
         let (respond, outcome) = oneshot::channel();
-        self.send(request(respond))?;
+        self.try_send(request(respond))?;
         outcome.await.unwrap_or(Err(RequestError::Stopped))
     }
 
     /// Queues a request for the driver without waiting for room.
-    pub(crate) fn send(&self, request: T) -> Result<(), RequestError> {
+    pub(crate) fn try_send(&self, request: T) -> Result<(), RequestError> {
         self.0.try_send(request).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => RequestError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => RequestError::Stopped,

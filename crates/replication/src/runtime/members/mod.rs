@@ -122,7 +122,7 @@ impl Handle {
     /// # Errors
     /// See [`ChangeOrTransferError`].
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), ChangeOrTransferError> {
-        self.transfer(Some(to)).await
+        self.request_leadership_transfer(Some(to)).await
     }
 
     /// Transfers the leadership from this node to the most up-to-date voter, typically before a
@@ -131,12 +131,15 @@ impl Handle {
     /// # Errors
     /// See [`ChangeOrTransferError`].
     pub async fn resign(&self) -> Result<(), ChangeOrTransferError> {
-        self.transfer(None).await
+        self.request_leadership_transfer(None).await
     }
 
-    async fn transfer(&self, to: Option<NodeId>) -> Result<(), ChangeOrTransferError> {
+    async fn request_leadership_transfer(
+        &self,
+        to: Option<NodeId>,
+    ) -> Result<(), ChangeOrTransferError> {
         let (respond, outcome) = oneshot::channel();
-        self.requests.send(Request::Transfer { to, respond })?;
+        self.requests.try_send(Request::Transfer { to, respond })?;
         let outcome = timeout(self.request_timeout, outcome).await;
         let outcome = outcome.map_err(|_| ChangeOrTransferError::TransferTookTooLong)?;
         outcome.unwrap_or_else(|_| Err(RequestError::Stopped.into()))
@@ -151,7 +154,7 @@ impl Handle {
         }
 
         let mut may_commit = false;
-        match self.retry_change(&change, deadline, &mut may_commit).await {
+        match self.send_change_until_committed(&change, deadline, &mut may_commit).await {
             // These errors promise that nothing changed, so clients resend the request.
             Err(ChangeOrTransferError::Request(
                 RequestError::NoLeader | RequestError::Overloaded,
@@ -162,7 +165,7 @@ impl Handle {
 
     /// Sends `change` until it commits, is rejected or `deadline` passes. Sets `may_commit` once an
     /// attempt may have reached the leader's log.
-    async fn retry_change(
+    async fn send_change_until_committed(
         &self,
         change: &MemberChange,
         deadline: Instant,

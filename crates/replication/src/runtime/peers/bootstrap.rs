@@ -94,7 +94,8 @@ impl BootstrapCheck {
                     let by_name = match &response {
                         Ok(first) => {
                             let request = BootstrapRequest { node: name_id, ..request };
-                            ask_by_name(&transport, &address, request, first.clone()).await
+                            check_history_by_name(&transport, &address, request, first.clone())
+                                .await
                         }
                         Err(_) => None,
                     };
@@ -230,7 +231,7 @@ impl BootstrapCheck {
 
 /// Repeats a request with the cluster ID and protocol that `response` names. Returns what then
 /// speaks against a bootstrap. Nothing speaks for it, because the peer would reject this member.
-async fn ask_by_name(
+async fn check_history_by_name(
     transport: &Transport,
     address: &str,
     mut request: BootstrapRequest,

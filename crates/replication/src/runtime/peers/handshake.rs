@@ -12,15 +12,15 @@ use crate::runtime::members::{MemberInfo, decode_strings, encode_strings};
 const MAGIC: &[u8; 8] = b"althing\n";
 /// The version of the handshake, the framing and all non-consensus messages.
 const VERSION: u32 = 6;
-/// The version without cluster identities. Every handshake without an [`Introduction`] has it, so
-/// that older nodes understand it. Nodes reject all other versions.
-const OLDER_VERSION: u32 = 5;
+/// The version without cluster identities. Each handshake that older nodes know has it unless it
+/// has an [`Introduction`]. Nodes reject all other versions.
+const VERSION_WITHOUT_IDENTITY: u32 = 5;
 /// The tag of the introduction that precedes the response to a hello with an introduction.
 const INTRODUCTION_TAG: u8 = 7;
 /// The tag of a protocol mismatch response. It is the same in every version and response type.
 const PROTOCOL_MISMATCH_TAG: u8 = 4;
 /// Maximum size of a protocol name in bytes.
-const PROTOCOL_SIZE_MAX: usize = 64;
+const PROTOCOL_NAME_SIZE_MAX: usize = 64;
 
 /// The first message on a peer connection, sent by the dialing node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -186,7 +186,7 @@ impl Handshake {
         let mut writer = Writer(buffer);
         let is_introduced =
             matches!(self, Self::Hello(Hello { introduction: Some(_), .. }) | Self::Offer { .. });
-        writer.u32(if is_introduced { VERSION } else { OLDER_VERSION });
+        writer.u32(if is_introduced { VERSION } else { VERSION_WITHOUT_IDENTITY });
 
         match self {
             Self::Hello(hello) => {
@@ -229,7 +229,7 @@ impl Handshake {
         }
 
         let version = reader.u32()?;
-        if ![OLDER_VERSION, VERSION].contains(&version) {
+        if ![VERSION_WITHOUT_IDENTITY, VERSION].contains(&version) {
             return Ok(Self::OtherVersion);
         }
 
@@ -238,7 +238,7 @@ impl Handshake {
                 cluster: ClusterId(reader.u64()?),
                 from: decode_node_id(&mut reader)?,
                 to: decode_node_id(&mut reader)?,
-                protocol: reader.string(PROTOCOL_SIZE_MAX)?,
+                protocol: reader.string(PROTOCOL_NAME_SIZE_MAX)?,
                 committed_index: reader.index()?,
                 last: reader.index()?,
                 addresses: decode_strings(&mut reader)?,
@@ -247,13 +247,13 @@ impl Handshake {
                     .transpose()?,
             }),
             2 => Self::Join(JoinRequest {
-                protocol: reader.string(PROTOCOL_SIZE_MAX)?,
+                protocol: reader.string(PROTOCOL_NAME_SIZE_MAX)?,
                 address: reader.string(MemberInfo::STRING_SIZE_MAX)?,
             }),
             3 => Self::Bootstrap(BootstrapRequest {
                 cluster: ClusterId(reader.u64()?),
                 node: decode_node_id(&mut reader)?,
-                protocol: reader.string(PROTOCOL_SIZE_MAX)?,
+                protocol: reader.string(PROTOCOL_NAME_SIZE_MAX)?,
             }),
             4 => Self::Offer {
                 cluster: ClusterId(reader.u64()?),
@@ -268,7 +268,7 @@ impl Handshake {
 
 impl HelloResponse {
     /// Encodes the response behind the responder's introduction, if the caller understands one.
-    pub(super) fn encode_introduced(
+    pub(super) fn encode_with_introduction(
         &self,
         introduction: Option<Introduction>,
         buffer: &mut Vec<u8>,
@@ -280,7 +280,7 @@ impl HelloResponse {
         self.encode(buffer);
     }
 
-    pub(super) fn decode_introduced(
+    pub(super) fn decode_with_introduction(
         payload: &[u8],
     ) -> Result<(Option<Introduction>, Self), DecodeError> {
         let [INTRODUCTION_TAG, rest @ ..] = payload else {
@@ -323,7 +323,7 @@ impl HelloResponse {
             1 => Self::OtherCluster(ClusterId(reader.u64()?)),
             2 => Self::OtherNode(decode_node_id(&mut reader)?),
             3 => Self::NotAMember,
-            PROTOCOL_MISMATCH_TAG => Self::OtherProtocol(reader.string(PROTOCOL_SIZE_MAX)?),
+            PROTOCOL_MISMATCH_TAG => Self::OtherProtocol(reader.string(PROTOCOL_NAME_SIZE_MAX)?),
             5 => Self::Removed,
             6 => Self::RolledBack { held: reader.index()? },
             tag => return Err(DecodeError::UnknownTag { what: "answer", tag }),
@@ -365,7 +365,7 @@ impl JoinResponse {
             1 => Self::NotAMember,
             2 => Self::StartedBefore(decode_node_id(&mut reader)?),
             3 => Self::Unknown,
-            PROTOCOL_MISMATCH_TAG => Self::OtherProtocol(reader.string(PROTOCOL_SIZE_MAX)?),
+            PROTOCOL_MISMATCH_TAG => Self::OtherProtocol(reader.string(PROTOCOL_NAME_SIZE_MAX)?),
             tag => return Err(DecodeError::UnknownTag { what: "admission", tag }),
         };
         reader.finish()?;
@@ -400,7 +400,7 @@ impl BootstrapResponse {
             1 => Self::NeverStarted,
             2 => Self::StartedBefore,
             3 => Self::Removed,
-            PROTOCOL_MISMATCH_TAG => Self::OtherProtocol(reader.string(PROTOCOL_SIZE_MAX)?),
+            PROTOCOL_MISMATCH_TAG => Self::OtherProtocol(reader.string(PROTOCOL_NAME_SIZE_MAX)?),
             5 => Self::OtherCluster(ClusterId(reader.u64()?)),
             6 => Self::Unknown,
             tag => return Err(DecodeError::UnknownTag { what: "opinion", tag }),
@@ -483,9 +483,9 @@ mod tests {
         ] {
             for introduction in [None, Some(Introduction::of_older_version(true))] {
                 let mut bytes = Vec::new();
-                response.encode_introduced(introduction, &mut bytes);
+                response.encode_with_introduction(introduction, &mut bytes);
                 assert_eq!(
-                    HelloResponse::decode_introduced(&bytes),
+                    HelloResponse::decode_with_introduction(&bytes),
                     Ok((introduction, response.clone()))
                 );
             }

@@ -29,7 +29,7 @@ use crate::runtime::listener_set::{Accepted, ListenerSet};
 use crate::runtime::members::{MemberInfo, MembershipView};
 use crate::runtime::peer_positions::PeerPositionTracker;
 use crate::runtime::probes::Probe;
-use crate::runtime::settings::name_id;
+use crate::runtime::settings::bootstrap_id_of_name;
 use crate::runtime::tls::Stream;
 
 /// Maximum time for a new connection to complete TLS and send its handshake.
@@ -76,7 +76,7 @@ pub(super) struct Acceptor<M> {
 
 impl<M: Message> Acceptor<M> {
     /// Accepts peers and forwards their messages to the driver, until dropped.
-    pub(super) async fn accept(
+    pub(super) async fn accept_connections(
         self,
         mut listeners: ListenerSet,
         mut taken: mpsc::Receiver<OfferedConnection>,
@@ -171,7 +171,7 @@ impl<M: Message> Acceptor<M> {
         let theirs = hello.introduction.unwrap_or(older);
         let (response, has_newer_addresses) = self.handle_hello(&hello, ours.relation(theirs));
         let introduction = hello.introduction.and(Some(ours));
-        connection.send(|payload| response.encode_introduced(introduction, payload)).await?;
+        connection.send(|payload| response.encode_with_introduction(introduction, payload)).await?;
 
         if response != HelloResponse::Accepted {
             log_rejection(&hello, &response, ours, theirs);
@@ -191,7 +191,7 @@ impl<M: Message> Acceptor<M> {
             self.connected_once.lock().insert(from);
         }
         slot.mark_request_received();
-        let _heard = self.offers.mark_heard(from);
+        let _heard = self.offers.track_inbound_connection(from);
 
         let event = PeerEvent::Connected { addresses: hello.addresses, has_newer_addresses };
         if self.received.send(InboundEvent { from, event }).await.is_err() {
@@ -212,7 +212,7 @@ impl<M: Message> Acceptor<M> {
     fn handle_hello(&self, hello: &Hello, relation: Relation) -> (HelloResponse, bool) {
         let (response, has_newer_addresses) =
             check_hello(self.identity, &self.membership.borrow(), hello);
-        let response = match self.peer_positions.position_beyond(hello.from, hello.last) {
+        let response = match self.peer_positions.detect_rollback(hello.from, hello.last) {
             _ if hello.protocol != M::PROTOCOL => {
                 HelloResponse::OtherProtocol(M::PROTOCOL.to_owned())
             }
@@ -223,7 +223,7 @@ impl<M: Message> Acceptor<M> {
         let is_withheld = match response {
             HelloResponse::Accepted => relation == Relation::Strangers,
             HelloResponse::Removed | HelloResponse::RolledBack { .. } => {
-                !self.may_judge(hello, relation)
+                !self.may_reveal_rejection(hello, relation)
             }
             _ => false,
         };
@@ -231,7 +231,7 @@ impl<M: Message> Acceptor<M> {
     }
 
     /// Whether the caller may hear that it was removed or rolled back.
-    fn may_judge(&self, hello: &Hello, relation: Relation) -> bool {
+    fn may_reveal_rejection(&self, hello: &Hello, relation: Relation) -> bool {
         match relation {
             Relation::Trusted => true,
             // An older version believes every verdict.
@@ -268,7 +268,7 @@ impl<M: Message> Acceptor<M> {
             }
 
             if let PeerMessage::Probe(Probe::Request { held, last, .. }) = message {
-                if self.peer_positions.position_beyond(from, last).is_some() {
+                if self.peer_positions.detect_rollback(from, last).is_some() {
                     // The probe may only be delayed. Close the connection, and let the next
                     // handshake decide.
                     return Ok(());
@@ -287,7 +287,8 @@ impl<M: Message> Acceptor<M> {
     /// linearizable read can confirm that it has never started.
     async fn handle_bootstrap_request(&self, request: &BootstrapRequest) -> BootstrapResponse {
         let members = self.handle.members();
-        let named = members.iter().find(|(_, member)| name_id(&member.name) == request.node);
+        let named =
+            members.iter().find(|(_, member)| bootstrap_id_of_name(&member.name) == request.node);
         let node = named.map_or(request.node, |(id, _)| *id);
 
         if (request.cluster == self.configured_cluster_id || named.is_some())
@@ -326,17 +327,17 @@ impl<M: Message> Acceptor<M> {
         if self.membership.borrow().was_removed(node) {
             return Some(BootstrapResponse::Removed);
         }
-        self.has_started(node).then_some(BootstrapResponse::StartedBefore)
+        self.has_member_started(node).then_some(BootstrapResponse::StartedBefore)
     }
 
     /// Whether the member has connected to this node or has recorded its start.
-    fn has_started(&self, node: NodeId) -> bool {
+    fn has_member_started(&self, node: NodeId) -> bool {
         self.connected_once.lock().contains(&node)
             || self.handle.started_members().contains_key(&node)
     }
 
     /// Returns the one member that has not started, and whose URL leads to the same socket.
-    async fn new_member_at(
+    async fn find_unstarted_member_at(
         &self,
         address: &str,
         members: &BTreeMap<NodeId, MemberInfo>,
@@ -345,8 +346,9 @@ impl<M: Message> Acceptor<M> {
         let sought = resolver.resolve(address).await.ok()?;
 
         let mut found = Vec::new();
-        for (id, member) in
-            members.iter().filter(|(id, info)| info.name.is_empty() && !self.has_started(**id))
+        for (id, member) in members
+            .iter()
+            .filter(|(id, info)| info.name.is_empty() && !self.has_member_started(**id))
         {
             for url in &member.peer_urls {
                 let known = resolver
@@ -374,13 +376,13 @@ impl<M: Message> Acceptor<M> {
         let is_there = |url: &String| crate::runtime::members::address(url) == request.address;
         let found = members.iter().find(|(_, member)| member.peer_urls.iter().any(is_there));
         let found = match found {
-            None => self.new_member_at(&request.address, &members).await,
+            None => self.find_unstarted_member_at(&request.address, &members).await,
             Some((id, _)) => Some(*id),
         };
 
         match found {
             None => JoinResponse::NotAMember,
-            Some(node) if self.has_started(node) => JoinResponse::StartedBefore(node),
+            Some(node) if self.has_member_started(node) => JoinResponse::StartedBefore(node),
             Some(node) => JoinResponse::Member { cluster: self.identity.cluster, node },
         }
     }

@@ -71,7 +71,7 @@ impl Joiner<'_> {
     }
 
     /// Asks each member once whether it would accept this node as another member than `earlier`.
-    pub(crate) async fn is_awaited(&self, earlier: Option<NodeId>) -> bool {
+    pub(crate) async fn can_join_anew(&self, earlier: Option<NodeId>) -> bool {
         let responses =
             FuturesUnordered::from_iter(self.members.iter().map(|member| self.ask_to_join(member)));
         responses

@@ -127,7 +127,7 @@ impl Peers {
             connected_once: Mutex::default(),
         };
 
-        tasks.spawn_boxed(acceptor.accept(listeners, taken));
+        tasks.spawn_boxed(acceptor.accept_connections(listeners, taken));
         Self { context, protocol: M::PROTOCOL, connections: BTreeMap::new(), offers, tasks }
     }
 

@@ -47,13 +47,13 @@ impl OfferedConnections {
     }
 
     /// Counts the peer as able to send to this node, until the result is dropped.
-    pub(super) fn mark_heard(&self, peer: NodeId) -> Arc<()> {
+    pub(super) fn track_inbound_connection(&self, peer: NodeId) -> Arc<()> {
         let mut heard = self.heard.lock();
         heard.retain(|_, count| Arc::strong_count(count) > 1);
         Arc::clone(heard.entry(peer).or_default())
     }
 
-    pub(super) fn is_heard(&self, peer: NodeId) -> bool {
+    pub(super) fn has_inbound_connection(&self, peer: NodeId) -> bool {
         self.heard.lock().get(&peer).is_some_and(|count| Arc::strong_count(count) > 1)
     }
 }

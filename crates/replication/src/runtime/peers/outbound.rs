@@ -145,7 +145,7 @@ impl PeerSender {
                     Some((greeted, address)) => (greeted, Some(address)),
                     None => return,
                 },
-                Some(greeted) = self.take_offer(&mut offered) => (greeted, None),
+                Some(greeted) = self.accept_offered_connection(&mut offered) => (greeted, None),
             };
 
             // Start scripts wait for these words of etcd.
@@ -155,7 +155,7 @@ impl PeerSender {
             let end = tokio::select! {
                 end = send_frames(greeted.connection, &self.queue) => end,
                 never = self.announce_stored_identity(), if is_current => match never {},
-                never = self.offer_while_unheard(address), if is_current => match never {},
+                never = self.offer_reverse_connections(address), if is_current => match never {},
             };
 
             self.queue.close();
@@ -279,18 +279,19 @@ impl PeerSender {
 
         let (connection, payload) = match offered {
             Some(mut connection) => {
-                let payload = with_timeout(HANDSHAKE_TIMEOUT, connection.exchange(&hello)).await?;
+                let payload =
+                    with_timeout(HANDSHAKE_TIMEOUT, connection.exchange_handshake(&hello)).await?;
                 (connection, payload)
             }
             None => self.transport.dial(address, &hello, HANDSHAKE_TIMEOUT).await?,
         };
 
-        let decoded = HelloResponse::decode_introduced(&payload);
+        let decoded = HelloResponse::decode_with_introduction(&payload);
         let (introduction, response) = decoded.map_err(|error| not_a_peer_error(&error))?;
         Ok(GreetedConnection { connection, introduction, response })
     }
 
-    async fn take_offer(
+    async fn accept_offered_connection(
         &self,
         offered: &mut mpsc::Receiver<Connection>,
     ) -> Option<GreetedConnection> {
@@ -303,11 +304,12 @@ impl PeerSender {
     }
 
     /// Offers the peer a connection each second, for as long as it has none to this node.
-    async fn offer_while_unheard(&self, address: Option<String>) -> Infallible {
+    async fn offer_reverse_connections(&self, address: Option<String>) -> Infallible {
         let offer = Handshake::Offer { cluster: self.identity.cluster, from: self.identity.node };
         loop {
             sleep(BACKOFF_MAX).await;
-            if let Some(address) = address.as_ref().filter(|_| !self.offers.is_heard(self.peer))
+            if let Some(address) =
+                address.as_ref().filter(|_| !self.offers.has_inbound_connection(self.peer))
                 && let Ok(taken) = self.transport.dial(address, &offer, HANDSHAKE_TIMEOUT).await
             {
                 // The acceptor stops only with the node.

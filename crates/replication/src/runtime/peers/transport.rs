@@ -73,17 +73,17 @@ impl Transport {
     }
 
     /// Adds to an error's message what keeps this node from its peers.
-    pub(crate) fn add_diagnosis(&self, message: &str) -> String {
+    pub(crate) fn append_peer_errors(&self, message: &str) -> String {
         let add = |text, (address, why)| format!("{text}; {address}: {why}");
         self.obstacles.lock().iter().fold(message.to_owned(), add)
     }
 
     /// Records the outcome of an attempt. Returns an obstacle that is new, and so worth a log line.
     pub(super) fn record_attempt(&self, address: &str, obstacle: Option<String>) -> Option<String> {
-        const ADDRESSES_MAX: usize = 1024;
+        const TRACKED_ADDRESSES_MAX: usize = 1024;
         let mut obstacles = self.obstacles.lock();
         let last = obstacles.remove(address);
-        if obstacles.len() >= ADDRESSES_MAX {
+        if obstacles.len() >= TRACKED_ADDRESSES_MAX {
             obstacles.clear();
         }
         obstacles.insert(address.to_owned(), obstacle.clone()?);
@@ -100,12 +100,12 @@ impl Transport {
         let candidates = self.resolver.resolve(address).await?;
         let mut first_error = None;
 
-        for tls in self.ways_to(address) {
+        for tls in self.tls_modes_to_try(address) {
             let stream = with_timeout(limit, connect_to_any(&candidates)).await?;
             let exchange = async {
                 let mut connection =
                     Connection::new(start_tls_if_configured(tls, address, stream).await?);
-                let response = connection.exchange(handshake).await?;
+                let response = connection.exchange_handshake(handshake).await?;
                 Ok((connection, response))
             };
             match with_timeout(limit, exchange).await {
@@ -146,7 +146,7 @@ impl Transport {
     }
 
     /// Returns the ways to try, in order. `None` is plain TCP.
-    fn ways_to(&self, address: &str) -> Vec<Option<&ReloadingTls<PeerTls>>> {
+    fn tls_modes_to_try(&self, address: &str) -> Vec<Option<&ReloadingTls<PeerTls>>> {
         let tls = self.tls.as_deref();
         let has_scheme = |scheme| self.urls.lock().contains(&format!("{scheme}://{address}"));
         match self.plain_text {
@@ -177,7 +177,10 @@ impl Connection {
     }
 
     /// Sends a handshake, and returns the response.
-    pub(super) async fn exchange(&mut self, handshake: &Handshake) -> Result<Vec<u8>, String> {
+    pub(super) async fn exchange_handshake(
+        &mut self,
+        handshake: &Handshake,
+    ) -> Result<Vec<u8>, String> {
         self.send(|payload| handshake.encode(payload)).await.map_err(|error| error.to_string())?;
         self.reader.next().await.map(<[u8]>::to_vec).map_err(|error| error.to_string())
     }

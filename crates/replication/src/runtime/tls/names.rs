@@ -20,7 +20,7 @@ pub enum AllowedNames {
 }
 
 impl AllowedNames {
-    pub(super) fn allow(&self, stream: &Stream) -> bool {
+    pub(super) fn allows(&self, stream: &Stream) -> bool {
         match self {
             Self::All => true,
             Self::Common(names) => {

@@ -35,7 +35,7 @@ const EXPLANATIONS: [(&str, &str); 11] = [
 
 /// Logs a failed handshake as a warning if the other side's certificate is the cause.
 pub fn log_failed_handshake(role: &str, from: Option<SocketAddr>, error: &io::Error) {
-    static WARNED: Mutex<BTreeMap<Option<&str>, Instant>> = Mutex::new(BTreeMap::new());
+    static LAST_WARNING_TIMES: Mutex<BTreeMap<Option<&str>, Instant>> = Mutex::new(BTreeMap::new());
     let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
     let Some(
         cause @ (rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented),
@@ -47,8 +47,8 @@ pub fn log_failed_handshake(role: &str, from: Option<SocketAddr>, error: &io::Er
     let from = from.map(|address| format!(" at {}", address.ip())).unwrap_or_default();
     let line = format!("refused the certificate of a {role}{from}: {}", explain(cause));
 
-    let mut warned = WARNED.lock();
-    let kind = explanation(cause);
+    let mut warned = LAST_WARNING_TIMES.lock();
+    let kind = known_explanation(cause);
     if warned.get(&kind).is_some_and(|last| last.elapsed() < WARNING_INTERVAL) {
         return tracing::debug!("{line}");
     }
@@ -58,10 +58,10 @@ pub fn log_failed_handshake(role: &str, from: Option<SocketAddr>, error: &io::Er
 
 /// Returns the cause and the remedy, or else the text of rustls.
 pub fn explain(error: &rustls::Error) -> String {
-    explanation(error).map_or_else(|| error.to_string(), str::to_owned)
+    known_explanation(error).map_or_else(|| error.to_string(), str::to_owned)
 }
 
-fn explanation(error: &rustls::Error) -> Option<&'static str> {
+fn known_explanation(error: &rustls::Error) -> Option<&'static str> {
     let text = format!("{error:?}");
     // The fields can hold names from the certificate.
     let variant = text.split('{').next().unwrap_or_default();

@@ -87,7 +87,7 @@ impl<T: FromPemFiles> ReloadingTls<T> {
     /// Fails unless the other side's certificate has an allowed name.
     pub fn admit(&self, stream: TlsStream<TcpStream>) -> io::Result<Stream> {
         let stream = Stream::Right(Box::new(stream));
-        if self.names.allow(&stream) {
+        if self.names.allows(&stream) {
             return Ok(stream);
         }
         Err(io::Error::other(rustls::Error::from(CertificateError::ApplicationVerificationFailure)))

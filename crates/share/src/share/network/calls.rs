@@ -53,7 +53,7 @@ impl DialBackRequests {
     }
 
     /// Keeps `link` for less time than its other side waits for a message.
-    pub(super) fn offer_link(&mut self, number: u64, link: Link) {
+    pub(super) fn store_answer(&mut self, number: u64, link: Link) {
         let Some(call) = self.open.iter_mut().find(|call| call.number == number) else { return };
         call.answer = Some(link);
         call.ends_at = clock::now() + SILENCE_MAX / 2;

@@ -51,13 +51,13 @@ pub(in crate::share) enum Admission {
 impl Presence<'_> {
     pub(in crate::share) async fn run(&self, listener: &TcpListener) -> Infallible {
         tokio::select! {
-            never = self.accept(listener) => never,
-            never = self.follow_members() => never,
-            never = self.answer_calls() => never,
+            never = self.accept_connections(listener) => never,
+            never = self.publish_card_and_poll() => never,
+            never = self.answer_dial_back_requests() => never,
         }
     }
 
-    async fn accept(&self, listener: &TcpListener) -> Infallible {
+    async fn accept_connections(&self, listener: &TcpListener) -> Infallible {
         let mut greetings = FuturesUnordered::new();
         loop {
             let has_room = greetings.len() < CONCURRENT_HANDSHAKES_MAX;
@@ -88,8 +88,8 @@ impl Presence<'_> {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
 
-        let Some(call) = call else { return self.hand_over(link).await };
-        self.network.calls.lock().offer_link(call, link);
+        let Some(call) = call else { return self.forward_incoming_link(link).await };
+        self.network.calls.lock().store_answer(call, link);
         self.network.answered.notify_waiters();
         Ok(())
     }
@@ -103,13 +103,13 @@ impl Presence<'_> {
         members.wait_for(|all| all.iter().any(|member| parse(member) == Some(proof))).await.is_ok()
     }
 
-    async fn hand_over(&self, link: Link) -> io::Result<()> {
+    async fn forward_incoming_link(&self, link: Link) -> io::Result<()> {
         let incoming = self.incoming.as_ref().ok_or_else(unexpected_message)?;
         incoming.send(link).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
     /// While the engine fails, the known members stay.
-    async fn follow_members(&self) -> Infallible {
+    async fn publish_card_and_poll(&self) -> Infallible {
         let Network { identity, members, addresses, calls, .. } = self.network;
         let mut listing = GroupMembership::new(self.share, self.group.clone());
         let mut is_failing = false;
@@ -137,7 +137,7 @@ impl Presence<'_> {
         }
     }
 
-    async fn answer_calls(&self) -> Infallible {
+    async fn answer_dial_back_requests(&self) -> Infallible {
         let own = peer_id(&self.network.identity.fingerprint);
         let mut polls = self.network.members.subscribe();
         let mut taken = BTreeSet::new();
@@ -158,7 +158,7 @@ impl Presence<'_> {
                 for (_, call) in calls.into_iter().filter(|(peer, _)| *peer == own) {
                     listed.insert(call);
                     if dialling.len() < CONCURRENT_HANDSHAKES_MAX && taken.insert(call) {
-                        dialling.push(self.call_back(addresses.clone(), fingerprint, call));
+                        dialling.push(self.dial_back(addresses.clone(), fingerprint, call));
                     }
                 }
             }
@@ -167,7 +167,7 @@ impl Presence<'_> {
     }
 
     /// Gives the `call` back if it should be answered again.
-    async fn call_back(
+    async fn dial_back(
         &self,
         addresses: Vec<String>,
         fingerprint: Digest,
@@ -177,7 +177,7 @@ impl Presence<'_> {
             let mut link = Link::dial(&addresses, fingerprint).await?;
             link.send_frame(&Frame::CallBack(call)).await?;
             link.send(&Message::Hello(self.secret)).await?;
-            with_timeout(self.hand_over(link)).await
+            with_timeout(self.forward_incoming_link(link)).await
         };
 
         let Err(error) = answer.await else { return Ok(()) };

@@ -105,7 +105,7 @@ impl FileLog {
     }
 
     /// Works on the file with the token of a database. Earlier versions ignore it.
-    async fn with_binding<T: Send + 'static>(
+    async fn with_binding_file<T: Send + 'static>(
         &self,
         name: &str,
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
@@ -369,7 +369,7 @@ impl DecisionLog for FileLog {
     }
 
     async fn binding(&self, name: &str) -> Result<Option<String>, Error> {
-        self.with_binding(name, |path| match std::fs::read_to_string(path) {
+        self.with_binding_file(name, |path| match std::fs::read_to_string(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             read => read.map(Some),
         })
@@ -378,7 +378,7 @@ impl DecisionLog for FileLog {
 
     async fn bind(&self, name: &str, token: &str) -> Result<(), Error> {
         let token = token.to_owned();
-        self.with_binding(name, move |path| {
+        self.with_binding_file(name, move |path| {
             let new = path.with_extension("new");
             let mut file = std::fs::File::create(&new)?;
             file.write_all(token.as_bytes())?;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use althing::jobs::{Halt, HaltOn, Threshold, is_job_name};
-use althing_command_jobs::inputs::starts_list;
+use althing_command_jobs::inputs::is_list_marker;
 use althing_command_jobs::needs::is_command;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Arg, ArgAction, Args};
@@ -183,7 +183,7 @@ impl RunArguments {
 
     /// Returns whether a command precedes the lists. Otherwise each input is one.
     pub(super) fn has_command(&self) -> bool {
-        self.command.first().is_some_and(|word| !starts_list(word.as_encoded_bytes()))
+        self.command.first().is_some_and(|word| !is_list_marker(word.as_encoded_bytes()))
     }
 }
 

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-use althing_command_jobs::history::stamp_of;
+use althing_command_jobs::history::input_files_stamp;
 use althing_command_jobs::needs::{
     self, exported_function, find_own_program, is_builtin, is_command,
 };
@@ -74,7 +74,7 @@ impl TaskArguments {
             variables,
             resources,
             common_stamp: description.files.as_ref().map(|it| it.common_stamp()),
-            scripts_stamp: stamp_of(&vec![needs::scripts(description)], Path::new("")),
+            scripts_stamp: input_files_stamp(&vec![needs::scripts(description)], Path::new("")),
             named_files: needs::named_files(description),
             block_bytes,
             cleans_up: files.cleans_up(),

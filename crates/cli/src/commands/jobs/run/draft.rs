@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use althing_command_jobs::history::{Demand, HeldBack, History};
+use althing_command_jobs::history::{HeldBackInputs, History, RequiredTasks};
 use althing_command_jobs::inputs::{Inputs, Opened, Reader, Sources};
 use althing_command_jobs::origin::{Blocks, Earlier, Origin};
 use althing_command_jobs::sent::Paths;
@@ -53,9 +53,9 @@ pub(super) struct Lists {
 pub(super) struct Line {
     pub(super) inputs: Inputs,
     /// Without it, the stored inputs must be the first of the line.
-    pub(super) history: Option<(History, Demand)>,
+    pub(super) history: Option<(History, RequiredTasks)>,
     pub(super) staleness: Staleness,
-    pub(super) held_back: HeldBack,
+    pub(super) held_back: HeldBackInputs,
     pub(super) origin: Arc<Origin>,
     pub(super) output: Resumption,
 }
@@ -100,11 +100,11 @@ impl Draft {
     }
 
     /// Returns the stored tasks that the line must have to continue a job.
-    pub(super) fn demand(&self, is_resuming: bool) -> Demand {
+    pub(super) fn demand(&self, is_resuming: bool) -> RequiredTasks {
         match is_resuming {
-            _ if self.is_batched() => Demand::All,
-            true => Demand::Nothing,
-            false => Demand::Unfinished,
+            _ if self.is_batched() => RequiredTasks::All,
+            true => RequiredTasks::Nothing,
+            false => RequiredTasks::Unfinished,
         }
     }
 
@@ -151,25 +151,25 @@ impl Draft {
         staleness.kept = std::mem::take(&mut earlier.changed);
 
         if let Some(history) = &mut history {
-            staleness.kept.extend(block_in_place(|| history.edited()));
+            staleness.kept.extend(block_in_place(|| history.tasks_with_edited_inputs()));
             // A task that runs again gets a new number.
-            if !setting.description.uses_numbers() {
+            if !setting.description.uses_sequence_numbers() {
                 staleness.renew(std::mem::take(&mut earlier.missing), arguments.is_resuming());
             }
             history.retire(&staleness.retired);
-            origin.retire(&staleness.retired);
+            origin.release_returned_paths(&staleness.retired);
             if !identity.is_named() {
-                staleness.kept.extend(history.older_than(named_files));
+                staleness.kept.extend(history.tasks_older_than(named_files));
             }
             setting.began = history.unfinished_since().unwrap_or(setting.began);
         }
 
-        let held_back = HeldBack::default();
+        let held_back = HeldBackInputs::default();
         let inputs = match lists {
             Some(mut lists) => {
                 lists.opened = lists.opened.without(origin.own_output_filter(earlier));
                 if let Some(history) = history.as_ref().filter(|_| !arguments.add_new) {
-                    let is_held_back = history.hold_back(lists.has_words, held_back.clone());
+                    let is_held_back = history.hold_back_filter(lists.has_words, held_back.clone());
                     lists.opened = lists.opened.without(is_held_back);
                 }
                 lists.read(&setting).await?
@@ -223,7 +223,7 @@ async fn open_lists(
     sources: Sources,
     sent: Option<Paths>,
 ) -> Result<(Description, Data), Failure> {
-    let has_words = sources.has_words();
+    let has_words = sources.has_inline_list();
     let reader = arguments.inputs.reader()?;
     let mut opened = reader.open(sources).await?;
     lone_word::confirm_commands(arguments, &mut opened).await?;

@@ -1,7 +1,7 @@
 //! Decides whether a run continues, replaces or refuses the job that has its name.
 
 use althing::jobs::{Phase, Status};
-use althing_command_jobs::history::Stale;
+use althing_command_jobs::history::StaleTask;
 use althing_command_jobs::sent;
 use althing_command_jobs::stored::{CommandJob, Description, Parameters};
 
@@ -117,7 +117,7 @@ pub(super) fn require_same_files(
     arguments: &RunArguments,
     before: &Status,
     parameters: &Parameters,
-    stale: &[Stale],
+    stale: &[StaleTask],
 ) -> Result<(), Failure> {
     let stored = Parameters::of(before);
     let has_other_script = stored.scripts_stamp != parameters.scripts_stamp;

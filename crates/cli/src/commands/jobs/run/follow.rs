@@ -93,7 +93,7 @@ impl Follower<'_> {
             Err(error) = origin.settle_all(&self.run.job, id) => return Err(error.into()),
         };
         if is_complete {
-            self.printer.file.iter().for_each(|file| file.unmark());
+            self.printer.file.iter().for_each(|file| file.clear_unfinished_mark());
             origin.finish().await?;
         }
         Ok(is_complete)

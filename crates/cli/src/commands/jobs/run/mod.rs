@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing::jobs::{Options, Status};
-use althing_command_jobs::history::HeldBack;
+use althing_command_jobs::history::HeldBackInputs;
 use althing_command_jobs::origin::Origin;
 use althing_command_jobs::pool::{Pool, Sources};
 use althing_command_jobs::sent::Paths;
@@ -116,7 +116,7 @@ struct Run<'a> {
     job: CommandJob,
     arguments: &'a RunArguments,
     identity: &'a Identity,
-    held_back: HeldBack,
+    held_back: HeldBackInputs,
     description: Description,
     /// The description as the engine has it.
     stored: Value,
@@ -176,7 +176,7 @@ impl<'a> Run<'a> {
             line.staleness.announce(format);
             if line.output.renews_job {
                 connection.delete_job(&status, &description.sent).await?;
-                origin.transit.pass_all();
+                origin.transit.stop_storing();
             } else {
                 before = Some(existing::reopen(&althing.jobs(name), identity, status).await?);
             }
@@ -241,7 +241,7 @@ impl<'a> Run<'a> {
         let (inputs, order) = match line.history {
             Some((history, demand)) => {
                 let (inputs, order) =
-                    history.arrange(line.inputs, demand, self.identity.is_named()).await?;
+                    history.merge_inputs(line.inputs, demand, self.identity.is_named()).await?;
                 (inputs, Some(order))
             }
             None => (line.inputs, None),
@@ -313,7 +313,7 @@ impl<'a> Run<'a> {
         let here = async {
             let Some(machine) = &self.machine else { return Ok(()) };
             tokio::select! {
-                () = self.submitter.seats.first_answers(patience) => {}
+                () = self.submitter.seats.wait_for_first_answers(patience) => {}
                 () = self.leave(Stage::Working) => return Ok(()),
             }
             tokio::select! {
@@ -325,7 +325,8 @@ impl<'a> Run<'a> {
         let slots = self.arguments.machine.slots_elsewhere();
         let pool = Pool::new(&self.connection.althing, (&assignment, &self.submitter), slots, warn);
         let pool = pool.with_setup(self.arguments.pool.setup.as_deref());
-        let pool = pool.with_grace(self.arguments.pool.reconnect).with_patience(patience);
+        let pool =
+            pool.with_reconnect_grace(self.arguments.pool.reconnect).with_startup_wait(patience);
         // The pool comes first, and so has listed its hosts when this machine looks for them.
         let elsewhere = pool.work(&self.sources, self.leave(Stage::Working));
         Ok(tokio::try_join!(biased; elsewhere, here).map(drop)?)

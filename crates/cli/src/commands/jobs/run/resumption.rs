@@ -29,7 +29,12 @@ pub(super) struct Resumption {
 impl Resumption {
     pub(super) fn new(prints_plain_blocks: bool, format: Format) -> Self {
         let file = prints_plain_blocks.then(OutputFile::open).flatten().map(Arc::new);
-        Self { file, renews_job: false, follows_data: OutputFile::follows_data(), format }
+        Self {
+            file,
+            renews_job: false,
+            follows_data: OutputFile::appends_to_nonempty_file(),
+            format,
+        }
     }
 
     /// Returns what still counts of the `earlier` runs of the job `found`.
@@ -61,7 +66,8 @@ impl Resumption {
 
     /// Fails if the run would print after the unfinished output of another.
     pub(super) fn require_clean_end(&self) -> Result<(), Failure> {
-        let is_foreign = |file: &&Arc<OutputFile>| !file.printed().is_continued && file.is_marked();
+        let is_foreign =
+            |file: &&Arc<OutputFile>| !file.printed().is_continued && file.is_marked_unfinished();
         match self.file.as_ref().filter(is_foreign) {
             Some(_) => Err(unfinished_output().cause("this line does not continue that run")),
             None => Ok(()),

@@ -1,6 +1,6 @@
 //! Decides which results of earlier runs no longer count, because their files have changed.
 
-use althing_command_jobs::history::Stale;
+use althing_command_jobs::history::StaleTask;
 use althing_command_jobs::indices::Indices;
 
 use super::progress::count_text;
@@ -11,9 +11,9 @@ pub(super) struct Staleness {
     /// All tasks whose inputs count as new, also those of earlier runs.
     pub(super) retired: Indices,
     /// Those that this run adds.
-    renewed: Vec<Stale>,
+    renewed: Vec<StaleTask>,
     /// The results of changed files that stay.
-    pub(super) kept: Vec<Stale>,
+    pub(super) kept: Vec<StaleTask>,
 }
 
 impl Staleness {
@@ -23,10 +23,10 @@ impl Staleness {
 
     /// Retires the tasks whose returned files are `missing`, and those of changed files. It retires
     /// none if the job cannot record them all.
-    pub(super) fn renew(&mut self, missing: Vec<Stale>, keeps_changed: bool) {
+    pub(super) fn renew(&mut self, missing: Vec<StaleTask>, keeps_changed: bool) {
         let changed = if keeps_changed { &[][..] } else { &self.kept };
         let indices = missing.iter().chain(changed).map(|task| task.index);
-        let Some(retired) = self.retired.with(indices) else { return };
+        let Some(retired) = self.retired.try_union(indices) else { return };
 
         self.retired = retired;
         self.renewed = missing;

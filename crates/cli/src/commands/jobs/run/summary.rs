@@ -56,7 +56,7 @@ impl Run<'_> {
     pub(super) fn conclude(&self, status: &Status, tally: &Tally) -> Result<Outcome, Failure> {
         tally.kept.warn();
         self.warn_of_held_back();
-        let is_kept = !self.submitter.origin.transit.is_used();
+        let is_kept = !self.submitter.origin.transit.is_bypassing();
         if !is_kept && self.identity.is_named() {
             // `job results` will fail, so `--quiet` must not hide this.
             eprint_line(format!(
@@ -160,7 +160,7 @@ impl Run<'_> {
 
     /// It warns also under `--quiet`, because these inputs get no result.
     pub(super) fn warn_of_held_back(&self) {
-        let (count @ 1.., files) = self.held_back.so_far() else { return };
+        let (count @ 1.., files) = self.held_back.count_and_examples() else { return };
         let inputs = count_text(count, "further input");
         let files = Vec::from_iter(files.iter().map(|file| printable_truncated(file, 80)));
         // By then, a job without a name is forgotten.
@@ -187,7 +187,7 @@ impl Run<'_> {
                 ),
             );
         }
-        if self.submitter.origin.transit.is_used() {
+        if self.submitter.origin.transit.is_bypassing() {
             let fate = match self.parameters.printed {
                 Some(_) => {
                     "the same command continues it with >> FILE, and starts over with > FILE"

@@ -190,7 +190,7 @@ impl Printer {
                 .map_err(spool_failure)?;
         }
         let is_open = self.folder.is_some() || self.write_both(task.index, &task.input, rest)?;
-        self.file.iter().for_each(|file| file.mark());
+        self.file.iter().for_each(|file| file.mark_unfinished());
 
         if !is_announced {
             self.announce(task);

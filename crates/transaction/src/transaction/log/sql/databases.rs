@@ -9,9 +9,9 @@ const RANDOM_BITS: u32 = 52;
 
 /// The hash of a manager's database names.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct DatabaseSet(u64);
+pub(super) struct DatabaseSetHash(u64);
 
-impl DatabaseSet {
+impl DatabaseSetHash {
     pub(super) fn new(sorted_names: &[&str]) -> Self {
         let mut hasher = fnv::FnvHasher::default();
         hasher.write(sorted_names.join(",").as_bytes());
@@ -27,7 +27,7 @@ impl DatabaseSet {
     }
 
     /// Returns the start of the IDs of its rows.
-    pub(super) fn prefix(self) -> String {
+    pub(super) fn row_id_prefix(self) -> String {
         format!("{:03x}/", self.0 >> RANDOM_BITS)
     }
 }

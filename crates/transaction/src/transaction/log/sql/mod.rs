@@ -23,14 +23,14 @@ use althing_engine_api::sync::Mutex;
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use althing_macros::prove_send_once;
 use async_trait::async_trait;
-use databases::DatabaseSet;
+use databases::DatabaseSetHash;
 use session::Session;
 use statements::Statements;
 
 use super::writer::{BatchWriter, EntryStore, Failure, invalid_entry_error, parse_entry};
 use super::{BranchDatabases, DecisionLog, UnfinishedTransactions};
 use crate::transaction::active::{ActiveNumbers, ActiveTransactions};
-use crate::transaction::database::check_name;
+use crate::transaction::database::validate_database_name;
 use crate::transaction::{Connection, Dialect, TransactionId};
 
 /// Maximum expired runs that one read deletes.
@@ -48,7 +48,7 @@ pub(super) struct SqlLog {
 /// Writes the run and the decisions of one manager.
 struct RunWriter {
     log_id: u64,
-    databases: DatabaseSet,
+    databases: DatabaseSetHash,
     statements: Statements,
     session: Session,
     active: Arc<Mutex<ActiveTransactions>>,
@@ -66,20 +66,20 @@ impl SqlLog {
         D: Fn() -> F + Send + Sync + 'static,
         F: Future<Output = Result<C, Error>> + Send + 'static,
     {
-        let name = take_name(&mut url)?;
-        let lease = take_lease(&mut url)?;
+        let name = take_log_name_option(&mut url)?;
+        let lease = take_lease_option(&mut url)?;
         let statements = Statements { is_postgres: C::DIALECT == Dialect::Postgres, name, lease };
 
         let dial = Arc::new(connector(&mut url)?);
         let session = Session::new(dial.clone());
         check_server(&session, C::DIALECT).await?;
-        let log_id = find_or_create(&session, &statements).await?;
+        let log_id = find_or_create_log(&session, &statements).await?;
 
-        let databases = DatabaseSet::new(names);
+        let databases = DatabaseSetHash::new(names);
         session.run_with_retry(&statements.register_databases(databases, names)).await?;
 
         let run_writer = Arc::new(RunWriter { log_id, databases, statements, session, active });
-        run_writer.renew().await?;
+        run_writer.renew_or_start_run().await?;
         althing_spawn::task(renew_periodically(
             Arc::downgrade(&run_writer),
             lease / RENEWALS_PER_LEASE,
@@ -92,14 +92,14 @@ impl SqlLog {
     }
 
     /// Returns one snapshot of the log, and the runs of other managers that have expired in it.
-    async fn read(&self) -> Result<(UnfinishedTransactions, Vec<u64>), Error> {
+    async fn read_snapshot(&self) -> Result<(UnfinishedTransactions, Vec<u64>), Error> {
         let RunWriter { log_id, statements, active, .. } = &*self.run_writer;
         let own_run = active.lock().run;
         let mut unfinished = UnfinishedTransactions::default();
         let mut expired = Vec::new();
         let mut is_same_log = false;
 
-        for row in self.reader.run_with_retry(&statements.read()).await? {
+        for row in self.reader.run_with_retry(&statements.touch_and_select_all()).await? {
             let [kind, id, content, state] = &row[..] else {
                 return Err(invalid_entry_error(&row.join(" ")));
             };
@@ -118,7 +118,7 @@ impl SqlLog {
                 _ => return Err(invalid_entry_error(id)),
             }
         }
-        if is_same_log { Ok((unfinished, expired)) } else { Err(replaced_error()) }
+        if is_same_log { Ok((unfinished, expired)) } else { Err(log_replaced_error()) }
     }
 }
 
@@ -158,7 +158,7 @@ impl DecisionLog for SqlLog {
 
     async fn unfinished(&self) -> Result<UnfinishedTransactions, Error> {
         self.writer.flush().await?;
-        let (unfinished, mut expired) = self.read().await?;
+        let (unfinished, mut expired) = self.read_snapshot().await?;
         if expired.is_empty() {
             return Ok(unfinished);
         }
@@ -168,20 +168,20 @@ impl DecisionLog for SqlLog {
             .run_with_retry(&self.run_writer.statements.delete_expired_runs(&expired))
             .await?;
         // Those runs could commit until they were fenced.
-        Ok(self.read().await?.0)
+        Ok(self.read_snapshot().await?.0)
     }
 
     async fn possible_databases(&self, id: TransactionId) -> Result<Vec<String>, Error> {
-        let select = self.run_writer.statements.databases(DatabaseSet::of_run(id.run));
+        let select = self.run_writer.statements.select_databases(DatabaseSetHash::of_run(id.run));
         Ok(self.reader.run_with_retry(&select).await?.concat())
     }
 }
 
 impl RunWriter {
     /// Renews the current run, or starts a new one if it has no row.
-    async fn renew(&self) -> Result<(), Error> {
+    async fn renew_or_start_run(&self) -> Result<(), Error> {
         let run = self.active.lock().run;
-        let renew = self.statements.renew(run, &self.active.lock().active_numbers(run));
+        let renew = self.statements.renew_run(run, &self.active.lock().active_numbers(run));
         if !self.session.run_with_retry(&renew).await?.is_empty() {
             return Ok(());
         }
@@ -190,7 +190,7 @@ impl RunWriter {
         let new_run = self.databases.new_run();
         let start = self.statements.start_run(self.log_id, new_run);
         if self.session.run(&start).await.map_err(Failure::into_error)?.is_empty() {
-            return Err(replaced_error());
+            return Err(log_replaced_error());
         }
 
         let mut active = self.active.lock();
@@ -208,12 +208,12 @@ impl EntryStore for RunWriter {
     const BATCH_MAX: usize = 256;
 
     async fn write(&self, run: u64, entries: &[(String, String)]) -> Result<(), Failure> {
-        if !self.session.run(&self.statements.commit(run, entries)).await?.is_empty() {
+        if !self.session.run(&self.statements.insert_decisions(run, entries)).await?.is_empty() {
             return Ok(());
         }
         let message = "this coordinator has lost its lease in the decision log";
         // The caller's next transaction needs the new run at once.
-        Err(Failure::Fenced(match self.renew().await {
+        Err(Failure::Fenced(match self.renew_or_start_run().await {
             Ok(()) => Error::new(ErrorKind::Aborted, message).with_hint("retry the transaction"),
             Err(error) => Error::new(ErrorKind::Aborted, format!("{message}: {error}")),
         }))
@@ -232,21 +232,21 @@ async fn renew_periodically(run_writer: Weak<RunWriter>, interval: Duration) {
     loop {
         tokio::time::sleep(interval).await;
         let Some(run_writer) = run_writer.upgrade() else { return };
-        if let Err(error) = run_writer.renew().await {
+        if let Err(error) = run_writer.renew_or_start_run().await {
             logging::warn!(%error, "cannot renew the lease in the decision log");
         }
     }
 }
 
 // Neither option's error repeats the value, which can be part of a password that is not escaped.
-fn take_name(url: &mut EngineUrl) -> Result<String, Error> {
-    check_name(url.take("log").as_deref().unwrap_or("default")).map_err(|error| {
+fn take_log_name_option(url: &mut EngineUrl) -> Result<String, Error> {
+    validate_database_name(url.take("log").as_deref().unwrap_or("default")).map_err(|error| {
         Error::new(ErrorKind::Input, "invalid value for the URL option `log`")
             .with_hint(error.next_step().unwrap_or_default().to_owned())
     })
 }
 
-fn take_lease(url: &mut EngineUrl) -> Result<Duration, Error> {
+fn take_lease_option(url: &mut EngineUrl) -> Result<Duration, Error> {
     match url.take("lease_seconds").map_or(Ok(10), |seconds| seconds.parse()) {
         Ok(seconds @ 1..=3600) => Ok(Duration::from_secs(seconds)),
         _ => Err(Error::new(ErrorKind::Input, "invalid value for the URL option `lease_seconds`")
@@ -273,7 +273,7 @@ async fn check_server(session: &Session, dialect: Dialect) -> Result<(), Error> 
 }
 
 /// Returns the ID of the log. Creates the table and the log if they are missing.
-async fn find_or_create(session: &Session, statements: &Statements) -> Result<u64, Error> {
+async fn find_or_create_log(session: &Session, statements: &Statements) -> Result<u64, Error> {
     let identify = statements.set_and_select_log_id(rand::random());
     // A user who may not create tables can still use an existing one.
     let mut rows = session.run(&identify).await;
@@ -297,7 +297,7 @@ fn parse_id(text: &str) -> Result<u64, Error> {
     u64::from_str_radix(text, 16).map_err(|_| invalid_entry_error(text))
 }
 
-fn replaced_error() -> Error {
+fn log_replaced_error() -> Error {
     Error::new(ErrorKind::Server, "the decision log was deleted or replaced")
         .with_hint("check what is prepared with `althing txn orphans`, and restart the program")
 }

@@ -69,7 +69,9 @@ async fn execute<C: Connection, F: Future<Output = Result<C, Error>>>(
         Some(connection) => connection,
         None => timeout_at(request.deadline, dial())
             .await
-            .unwrap_or_else(|_| Err(log_error(ErrorKind::Unreachable, StatementError::timed_out())))
+            .unwrap_or_else(|_| {
+                Err(decision_log_error(ErrorKind::Unreachable, StatementError::timed_out()))
+            })
             .map_err(Failure::NotSent)?,
     };
 
@@ -85,11 +87,11 @@ async fn execute<C: Connection, F: Future<Output = Result<C, Error>>>(
     // Closing rolls back the transaction that the error has left open.
     connection.abandon();
     Err(match error.code {
-        Some(_) => Failure::Refused(log_error(ErrorKind::Server, error)),
-        None => Failure::Unanswered(log_error(ErrorKind::Unreachable, error)),
+        Some(_) => Failure::Refused(decision_log_error(ErrorKind::Server, error)),
+        None => Failure::Unanswered(decision_log_error(ErrorKind::Unreachable, error)),
     })
 }
 
-fn log_error(kind: ErrorKind, error: StatementError) -> Error {
+fn decision_log_error(kind: ErrorKind, error: StatementError) -> Error {
     Error::new(kind, format!("cannot use the decision log: {error}")).with_source(error)
 }

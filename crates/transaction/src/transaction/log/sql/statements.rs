@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `log` | `id` | the ID of the log |
 //! | `run` | the run of a manager | its [`ActiveNumbers`] |
-//! | `database` | a [`DatabaseSet`] and a name in it | that name |
+//! | `database` | a [`DatabaseSetHash`] and a name in it | that name |
 //! | `bound` | the name of a database | the token in its lasting marker |
 //! | `commit` | a transaction | the databases of its branches |
 //!
@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use super::databases::DatabaseSet;
+use super::databases::DatabaseSetHash;
 use crate::transaction::active::ActiveNumbers;
 use crate::transaction::dialect::POSTGRES_DURABLE_WRITE;
 
@@ -47,13 +47,13 @@ impl Statements {
         let insert = self.insert("log", &format!("'id', '{log_id:016x}', 0"));
         self.in_durable_transaction(&format!(
             "{insert}; SELECT content FROM {TABLE} WHERE {}",
-            self.is_log()
+            self.log_row_condition()
         ))
     }
 
     /// Adds the names of a manager's databases.
-    pub(super) fn register_databases(&self, set: DatabaseSet, names: &[&str]) -> String {
-        let prefix = set.prefix();
+    pub(super) fn register_databases(&self, set: DatabaseSetHash, names: &[&str]) -> String {
+        let prefix = set.row_id_prefix();
         let insert = |name| self.insert("database", &format!("'{prefix}{name}', '{name}', 0"));
         let statements = [self.touch_log()].into_iter().chain(names.iter().map(insert));
         self.in_durable_transaction(&Vec::from_iter(statements).join("; "))
@@ -66,16 +66,16 @@ impl Statements {
     pub(super) fn find_binding(&self, name: &str) -> String {
         self.in_durable_transaction(&format!(
             "SELECT content FROM {TABLE} WHERE {}",
-            self.is_row("bound", name)
+            self.row_condition("bound", name)
         ))
     }
 
-    pub(super) fn databases(&self, set: DatabaseSet) -> String {
+    pub(super) fn select_databases(&self, set: DatabaseSetHash) -> String {
         self.in_durable_transaction(&format!(
             "SELECT content FROM {TABLE} \
              WHERE log_name = '{}' AND kind = 'database' AND id LIKE '{}%'",
             self.name,
-            set.prefix()
+            set.row_id_prefix()
         ))
     }
 
@@ -84,7 +84,7 @@ impl Statements {
         let row = format!(
             "'{run:016x}', '1', {} FROM {TABLE} AS own WHERE {} AND content = '{log_id:016x}'",
             self.expiry(),
-            self.is_log()
+            self.log_row_condition()
         );
         let insert = self.insert("run", &row);
         self.in_durable_transaction(&format!(
@@ -95,16 +95,16 @@ impl Statements {
     }
 
     /// Renews a run and selects it, unless it is fenced.
-    pub(super) fn renew(&self, run: u64, progress: &ActiveNumbers) -> String {
+    pub(super) fn renew_run(&self, run: u64, progress: &ActiveNumbers) -> String {
         let touch = self.touch_run(run, &format!("'{progress}'"));
         self.in_durable_transaction(&format!("{touch}; {}", self.find_run(run)))
     }
 
     /// Inserts decisions and selects their run, unless it is fenced.
-    pub(super) fn commit(&self, run: u64, entries: &[(String, String)]) -> String {
+    pub(super) fn insert_decisions(&self, run: u64, entries: &[(String, String)]) -> String {
         let row = |(key, value): &(String, String)| format!("SELECT '{key}' AS k, '{value}' AS v");
         let batch = Vec::from_iter(entries.iter().map(row)).join(" UNION ALL ");
-        let is_run = self.is_run(run);
+        let is_run = self.run_row_condition(run);
         let rows = format!("k, v, 0 FROM ({batch}) AS batch, {TABLE} AS own WHERE {is_run}");
         let lock = self.touch_run(run, "content");
         let insert = self.insert("commit", &rows);
@@ -113,12 +113,12 @@ impl Statements {
 
     /// Deletes decisions.
     pub(super) fn delete_decisions(&self, keys: &[String]) -> String {
-        let is_ended = self.is_row("commit", &keys.join("', '"));
+        let is_ended = self.row_condition("commit", &keys.join("', '"));
         self.in_durable_transaction(&format!("DELETE FROM {TABLE} WHERE {is_ended}"))
     }
 
     /// Selects all rows of the log in one snapshot.
-    pub(super) fn read(&self) -> String {
+    pub(super) fn touch_and_select_all(&self) -> String {
         self.in_durable_transaction(&format!(
             "{}; SELECT kind, id, content, CASE WHEN expires_ms < {} THEN 'expired' END \
              FROM {TABLE} WHERE log_name = '{}' ORDER BY kind, id",
@@ -133,7 +133,10 @@ impl Statements {
     pub(super) fn delete_expired_runs(&self, runs: &[u64]) -> String {
         let now = self.server_time_ms();
         let delete = |run: &u64| {
-            format!("DELETE FROM {TABLE} WHERE {} AND expires_ms < {now}", self.is_run(*run))
+            format!(
+                "DELETE FROM {TABLE} WHERE {} AND expires_ms < {now}",
+                self.run_row_condition(*run)
+            )
         };
         self.in_durable_transaction(&Vec::from_iter(runs.iter().map(delete)).join("; "))
     }
@@ -168,7 +171,7 @@ impl Statements {
     }
 
     fn touch_log(&self) -> String {
-        format!("UPDATE {TABLE} SET version = version + 1 WHERE {}", self.is_log())
+        format!("UPDATE {TABLE} SET version = version + 1 WHERE {}", self.log_row_condition())
     }
 
     fn touch_run(&self, run: u64, content: &str) -> String {
@@ -176,23 +179,23 @@ impl Statements {
             "UPDATE {TABLE} SET version = version + 1, content = {content}, expires_ms = {} \
              WHERE {}",
             self.expiry(),
-            self.is_run(run)
+            self.run_row_condition(run)
         )
     }
 
     fn find_run(&self, run: u64) -> String {
-        format!("SELECT id FROM {TABLE} WHERE {}", self.is_run(run))
+        format!("SELECT id FROM {TABLE} WHERE {}", self.run_row_condition(run))
     }
 
-    fn is_log(&self) -> String {
-        self.is_row("log", "id")
+    fn log_row_condition(&self) -> String {
+        self.row_condition("log", "id")
     }
 
-    fn is_run(&self, run: u64) -> String {
-        self.is_row("run", &format!("{run:016x}"))
+    fn run_row_condition(&self, run: u64) -> String {
+        self.row_condition("run", &format!("{run:016x}"))
     }
 
-    fn is_row(&self, kind: &str, ids: &str) -> String {
+    fn row_condition(&self, kind: &str, ids: &str) -> String {
         format!("log_name = '{}' AND kind = '{kind}' AND id IN ('{ids}')", self.name)
     }
 
