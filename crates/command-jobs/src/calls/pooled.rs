@@ -10,7 +10,7 @@ use super::dispatch::{CallSite, dispatch};
 use super::remote::RemoteHost;
 use super::{Calls, meeting_name};
 use crate::link::Link;
-use crate::pool::{Agent, Preparation, PreparedMachine, TaskKind};
+use crate::pool::{Agent, PreparationResult, PreparedMachine, TaskKind};
 use crate::protocol::HostCapacity;
 use crate::worker::{HostContact, MachineWorker};
 
@@ -33,7 +33,7 @@ impl TaskKind for Arc<Calls> {
         link: Link,
         cores: Option<u32>,
         has_crashed: BoxFuture<'static, bool>,
-    ) -> LocalBoxFuture<'_, Preparation<'_>> {
+    ) -> LocalBoxFuture<'_, PreparationResult<'_>> {
         Box::pin(async move {
             let started = RemoteHost::start(link, self, cores, has_crashed).await;
             Ok(started

@@ -66,7 +66,7 @@ pub(crate) struct CommandContext<'a> {
 }
 
 /// Why a command was ended, unless its worker stops or its output cannot be kept.
-enum Termination {
+enum KillReason {
     TimeLimit(Duration),
     NoInput(AttemptError),
 }
@@ -258,12 +258,12 @@ impl Executor {
         let recorded = recording.append_stderr_tail(&finished.stderr);
         let is_whole = recorded.is_ok();
         let failure = match (recorded, cut) {
-            (_, Some(Termination::NoInput(setback))) => return Err(setback),
+            (_, Some(KillReason::NoInput(setback))) => return Err(setback),
             (Err(RecordingError::OfTask(reason)), _) => Some(reason),
             (Err(RecordingError::OfMachine(reason)), _) => {
                 return Err(AttemptError::OfMachine(reason));
             }
-            (_, Some(Termination::TimeLimit(limit))) => {
+            (_, Some(KillReason::TimeLimit(limit))) => {
                 Some(format!("the time limit of {} has passed", format_duration(limit)))
             }
             _ => self.classify_exit(&finished, began.elapsed()).await?,
@@ -281,7 +281,7 @@ impl Executor {
         feed: Option<&mut BlockStream<'_>>,
         recording: &OutputRecording,
         stop: impl Future<Output = ()>,
-    ) -> io::Result<(Finished, Option<Termination>)> {
+    ) -> io::Result<(Finished, Option<KillReason>)> {
         let passes = (
             |bytes: &[u8]| recording.add_stdout(bytes),
             |bytes: &[u8]| recording.add_stderr(bytes),
@@ -306,9 +306,9 @@ impl Executor {
                 () = stop => None,
                 () = recording.failed() => None,
                 () = sleep(limit.unwrap_or_default()), if limit.is_some() => {
-                    limit.map(Termination::TimeLimit)
+                    limit.map(KillReason::TimeLimit)
                 }
-                Err(setback) = write_feed(&mut input) => Some(Termination::NoInput(setback)),
+                Err(setback) = write_feed(&mut input) => Some(KillReason::NoInput(setback)),
             };
         };
 

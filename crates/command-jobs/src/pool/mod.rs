@@ -38,7 +38,7 @@ pub use self::sbatch::Sbatch;
 pub(crate) use self::shell::Agent;
 use self::shell::{Connection, Shell};
 use self::work::CommandTasks;
-pub(crate) use self::work::{Preparation, PreparedMachine, TaskKind};
+pub(crate) use self::work::{PreparationResult, PreparedMachine, TaskKind};
 use crate::link::{Link, LinkEnding, Mode};
 pub use crate::machine_states::MachineStates;
 use crate::machine_states::State;

@@ -26,11 +26,11 @@ pub(crate) trait TaskKind {
         link: Link,
         cores: Option<u32>,
         has_crashed: BoxFuture<'static, bool>,
-    ) -> LocalBoxFuture<'_, Preparation<'_>>;
+    ) -> LocalBoxFuture<'_, PreparationResult<'_>>;
 }
 
 /// The outer error is the engine's, and the inner one the machine's.
-pub(crate) type Preparation<'a> =
+pub(crate) type PreparationResult<'a> =
     Result<Result<(Box<dyn PreparedMachine + 'a>, HostCapacity), AttemptError>, Error>;
 
 /// A machine that is ready for the work.
@@ -72,7 +72,7 @@ impl TaskKind for CommandTasks<'_> {
         link: Link,
         cores: Option<u32>,
         has_crashed: BoxFuture<'static, bool>,
-    ) -> LocalBoxFuture<'_, Preparation<'_>> {
+    ) -> LocalBoxFuture<'_, PreparationResult<'_>> {
         let Self { assignment, submitter } = *self;
         Box::pin(async move {
             let plan = JobPlan { cores, ..assignment.plan().await? };

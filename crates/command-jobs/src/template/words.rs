@@ -84,7 +84,7 @@ impl<'a> Reader<'a> {
         if self.rest().starts_with(b"#") {
             let start = self.at;
             while !matches!(self.rest(), [] | [b'\n', ..]) {
-                self.read_literal(Quoting::None, &mut Vec::new());
+                self.read_literal_byte(Quoting::None, &mut Vec::new());
             }
             self.assign_role(&(start..self.at), &Role::Comment);
         }
@@ -202,7 +202,7 @@ impl<'a> Reader<'a> {
                     self.is_unclear |= self.is_minimal && *next == b'\'';
                     self.read_escape(text);
                 }
-                _ => self.read_literal(quoting, text),
+                _ => self.read_literal_byte(quoting, text),
             }
         }
 
@@ -244,11 +244,11 @@ impl<'a> Reader<'a> {
                 self.skip(end - self.at);
             }
             [b'`', ..] => self.read_nested(1, text, Self::read_backticks),
-            _ => self.read_literal(quoting, text),
+            _ => self.read_literal_byte(quoting, text),
         }
     }
 
-    fn read_literal(&mut self, quoting: Quoting, text: &mut Vec<u8>) {
+    fn read_literal_byte(&mut self, quoting: Quoting, text: &mut Vec<u8>) {
         if let Some(place) = self.places.get_mut(&self.at) {
             *place = InsertionPoint { quoting, accepts: AllowedValues::Anything, role: None };
         }

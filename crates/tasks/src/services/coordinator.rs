@@ -19,7 +19,7 @@ use super::store::{OPEN_PREFIX, Store};
 use super::waiting::Waiters;
 use super::{
     Operation, Plan, Reservation, Saga, SentStarts, Status, check_id, id_in_use_error,
-    unknown_id_error,
+    unknown_transaction_error,
 };
 use crate::tasks::Tasks;
 use crate::tasks::step::new_turn_id;
@@ -191,7 +191,7 @@ impl Coordinator {
         self.require_queues_for_tasks(std::slice::from_ref(&branch)).await?;
         self.update(id, |record| record.reserve(branch.clone()))
             .await?
-            .ok_or_else(|| unknown_id_error(id))
+            .ok_or_else(|| unknown_transaction_error(id))
     }
 
     /// Confirms all reservations.
@@ -201,7 +201,7 @@ impl Coordinator {
     /// engine is unreachable.
     #[compile_once]
     pub async fn confirm(&self, id: &str) -> Result<(), Error> {
-        self.update(id, Record::confirm).await?.ok_or_else(|| unknown_id_error(id))
+        self.update(id, Record::confirm).await?.ok_or_else(|| unknown_transaction_error(id))
     }
 
     /// Cancels all reservations, or undoes the steps of a saga.
@@ -217,9 +217,11 @@ impl Coordinator {
 
         let start = clock::now();
         while self.update(id, cancel).await?.is_none() {
-            self.0.sent.fingerprint_of(id).ok_or_else(|| unknown_id_error(id))?;
+            self.0.sent.fingerprint_of(id).ok_or_else(|| unknown_transaction_error(id))?;
             if clock::since(start) > CANCEL_WAIT_FOR_RELAY {
-                return Err(unknown_id_error(id).with_hint("its start can still be in the outbox"));
+                return Err(
+                    unknown_transaction_error(id).with_hint("its start can still be in the outbox")
+                );
             }
             tokio::time::sleep(CANCEL_POLL_INTERVAL).await;
         }

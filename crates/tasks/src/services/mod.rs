@@ -65,7 +65,7 @@ fn check_id(id: &str) -> Result<(), Error> {
     Err(Error::new(ErrorKind::Input, message).with_hint(hint))
 }
 
-fn unknown_id_error(id: &str) -> Error {
+fn unknown_transaction_error(id: &str) -> Error {
     Error::new(ErrorKind::Input, format!("there is no transaction {id}"))
 }
 

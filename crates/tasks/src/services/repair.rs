@@ -136,7 +136,7 @@ impl Coordinator {
             }
             repair.apply(record)
         };
-        self.update(id, apply).await?.ok_or_else(|| super::unknown_id_error(id))
+        self.update(id, apply).await?.ok_or_else(|| super::unknown_transaction_error(id))
     }
 
     /// Repairs each unfinished transaction to which the repair applies, and returns their number.

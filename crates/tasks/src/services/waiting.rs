@@ -39,7 +39,7 @@ impl Coordinator {
         let run = self.start_saga_run(id, plan).await?;
         self.poll_until_finished(&waiter, limit, Some(run))
             .await?
-            .ok_or_else(|| super::unknown_id_error(id))
+            .ok_or_else(|| super::unknown_transaction_error(id))
     }
 
     /// Returns the status once the transaction is finished, or after `limit`. It also waits for one

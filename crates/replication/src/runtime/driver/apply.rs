@@ -88,7 +88,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
             &mut self.progress,
         )?;
 
-        self.handle_applied_entries(now);
+        self.publish_apply_progress(now);
         Ok(())
     }
 
@@ -96,7 +96,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         let now = self.clock.now();
         self.application.finish(now, finished, &mut self.progress)?;
         self.delayed_through = self.commit;
-        self.handle_applied_entries(now);
+        self.publish_apply_progress(now);
         // The next step can make it busy again at once, so these get no other chance.
         self.call(now, |application, context| application.propose_due(context));
         self.save_snapshot_if_due(now)
@@ -114,7 +114,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         self.reads.on_applied(self.progress.applied.index);
     }
 
-    fn handle_applied_entries(&mut self, now: Time) {
+    fn publish_apply_progress(&mut self, now: Time) {
         if let Some((index, configuration)) = self.progress.configuration.take() {
             self.shared.publish_committed_configuration(index, configuration);
         }
