@@ -42,6 +42,12 @@ pub fn translate_url(text: &str) -> Result<String, Error> {
         scheme = "redis";
     }
 
+    // Only SQLAlchemy names a driver, and its path starts after the third slash.
+    let names_driver = scheme != written_scheme;
+    if let ("sqlite", true, Some(path)) = (scheme, names_driver, location.strip_prefix("///")) {
+        location = path.replace("//", "/");
+    }
+
     if is_redis(scheme) {
         // As in redis-py, the option wins over the path.
         for option in options.extract_if(.., |option| database_of(option).is_some()) {
@@ -75,7 +81,9 @@ fn translate_option(scheme: &str, pair: &str) -> Option<String> {
 
     let own_name = match (scheme, name) {
         _ if is_of_redis_py => return None,
-        ("mysql", "charset") => return None,
+        ("mysql", "charset") | ("sqlite", "check_same_thread") => return None,
+        ("postgres" | "postgresql", "client_encoding") => return None,
+        ("postgres" | "postgresql", "ssl") => "sslmode",
         ("mysql", "unix_socket") => "socket",
         ("rediss" | "valkeys", "ssl_ca_certs") => "ca",
         ("rediss" | "valkeys", "ssl_certfile") => "cert",

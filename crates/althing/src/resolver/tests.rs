@@ -124,7 +124,10 @@ fn the_urls_of_other_libraries_name_the_same_store() {
             postgres://u:p@a/shop?sslmode=disable
         --engine=postgresql://a => postgresql://a
         --engine=MariaDB+pymysql://a/b?charset=utf8mb4&unix_socket=/s => mysql://a/b?socket=/s
-        --engine=sqlite+aiosqlite:////a.db => sqlite:////a.db
+        --engine=sqlite+aiosqlite:////a.db => sqlite:/a.db
+        --engine=sqlite+aiosqlite:///tmp/a.db?check_same_thread=false => sqlite:tmp/a.db
+        --engine=postgresql+asyncpg://h/d?ssl=require => postgres://h/d?sslmode=require
+        --engine=postgresql+psycopg://h/d?client_encoding=utf8 => postgres://h/d
         --engine=pyamqp://a => amqp://a
         --engine=redis://a?db=5&decode_responses=True => redis://a/5
         --engine=valkey://a:1/1?db=5 => valkey://a:1/5
