@@ -127,7 +127,7 @@ impl ConsumerBuilder {
 
     /// Protects the messages of a consumer that works on several at a time from each other. If it
     /// crashes during their last attempt, each gets one more, alone, so that only the one that
-    /// causes the crash is dead. A [worker](crate::work) turns this on by itself.
+    /// causes the crash is dead. A [worker](crate::work::Worker) turns this on by itself.
     ///
     /// [`Consumer::receive`] waits during such an attempt, and before it until the other deliveries
     /// have ended. It has no effect if only one attempt is allowed.

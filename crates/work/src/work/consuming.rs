@@ -134,7 +134,7 @@ impl Consumer {
     /// each a Tokio task, and lets it reject or postpone.
     ///
     /// # Errors
-    /// An operator has [drained](crate::work::roster) this worker. See also [`Consumer::receive`].
+    /// An operator has drained this worker. See also [`Consumer::receive`].
     #[deprecated(since = "0.3.0", note = "use `Worker::consume`")]
     #[expect(deprecated, reason = "both forms stay")]
     pub async fn run<E: fmt::Display>(
