@@ -191,7 +191,8 @@ pub struct Output {
 pub enum Stream {
     Inline(#[serde(serialize_with = "serialize_compactly")] Text),
     Attached(Attachment),
-    /// It has gone to the printer of its run, through a [`Transit`](crate::origin::Transit).
+    /// It has gone to the printer of its run, through an
+    /// [`OutputBypass`](crate::origin::OutputBypass).
     Passed {
         passed_bytes: u64,
     },

@@ -40,7 +40,7 @@ use crate::runtime::listener_set::{Accepted, ListenerSet, Socket};
 /// The bootstrap check of one initial member.
 pub(crate) struct BootstrapCheck {
     pub(crate) request: BootstrapRequest,
-    /// The member's [`name_id`](crate::runtime::settings::name_id).
+    /// The member's [bootstrap ID](crate::runtime::settings::bootstrap_id_of_name).
     pub(crate) name_id: NodeId,
     /// The peer addresses of the other initial members, as `host:port`.
     pub(crate) others: Vec<String>,

@@ -70,7 +70,8 @@ pub(crate) struct JoinRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BootstrapRequest {
     pub(crate) cluster: ClusterId,
-    /// The caller's member ID, or its [`name_id`](crate::runtime::settings::name_id).
+    /// The caller's member ID, or its
+    /// [bootstrap ID](crate::runtime::settings::bootstrap_id_of_name).
     pub(crate) node: NodeId,
     /// The consensus protocol, with the version of its messages.
     pub(crate) protocol: String,
