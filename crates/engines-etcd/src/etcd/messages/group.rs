@@ -111,7 +111,13 @@ impl Change {
         if let Some(key) = &stored.message.key {
             self.put(&keys.active(key), stored.slot().encode().as_bytes());
         }
-        self.put(&keys.waiting(stored.slot()), &stored.encode());
+
+        // A message that is postponed by no time keeps its slot, and the cluster refuses a
+        // transaction that both deletes and puts one key.
+        let waiting = keys.waiting(stored.slot());
+        let deletion = delete(&waiting);
+        self.operations.retain(|operation| *operation != deletion);
+        self.put(&waiting, &stored.encode());
     }
 
     /// Offers the `next` message of a key whose current one has finished.
