@@ -92,7 +92,12 @@ impl ConsecutiveFailures {
             self.logged = Some((error.message().to_owned(), clock::now()));
         }
 
-        self.backoff.get_or_insert(RETRY_BACKOFF).pause().await;
+        // A full store still answers other requests, and each success restarts the backoff.
+        if error.is_full() {
+            tokio::time::sleep(REFUSAL_PAUSE).await;
+        } else {
+            self.backoff.get_or_insert(RETRY_BACKOFF).pause().await;
+        }
     }
 }
 
