@@ -279,7 +279,9 @@ impl Schedule {
 
 /// Follows the wall clock, which can be set and goes on during a suspend.
 pub(super) async fn wait_until(time: SystemTime) {
-    while let Ok(rest) = time.duration_since(clock::system_time()) {
+    while let Ok(rest) = time.duration_since(clock::system_time())
+        && !rest.is_zero()
+    {
         sleep(rest.min(Duration::from_secs(1))).await;
     }
 }
