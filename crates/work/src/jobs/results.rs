@@ -40,6 +40,7 @@ where
         id: None,
         partitions: Vec::new(),
         next_index: 0,
+        last_merged: None,
         is_final,
         finished: None,
     };
@@ -58,6 +59,8 @@ struct ResultReader {
     partitions: Vec<Partition>,
     /// The number of yielded records. It is the index that is due in the order of inputs.
     next_index: u64,
+    /// The index of the last record that a final read has yielded.
+    last_merged: Option<u64>,
     /// Whether a missing result is skipped instead of awaited. It was cancelled or has expired.
     is_final: bool,
     /// The state in which the job was found finished.
@@ -89,7 +92,9 @@ impl ResultReader {
             if self.is_final {
                 let record = self.next_merged_by_index().await?;
                 self.next_index += u64::from(record.is_some());
-                if record.is_none() {
+                if let Some(record) = &record {
+                    self.require_input_order(index_of(&record.message))?;
+                } else {
                     self.require_not_deleted().await?;
                     self.require_every_result()?;
                 }
@@ -156,6 +161,22 @@ impl ResultReader {
         let name = self.store.name();
         let message = format!("the job `{name}` was deleted while its results were read");
         Err(Error::new(ErrorKind::Aborted, message).with_hint("give each run its own name"))
+    }
+
+    /// A batch takes the place of an earlier one that a failover has lost during the submission.
+    fn require_input_order(&mut self, index: u64) -> Result<(), Error> {
+        let is_late = self.last_merged.replace(index).is_some_and(|last| index < last);
+        if !is_late || self.reading != ResultSelection::InOrder {
+            return Ok(());
+        }
+
+        let name = self.store.name();
+        let message = format!(
+            "the results of the job `{name}` are out of order, because the engine has lost writes \
+             during its submission"
+        );
+        Err(Error::new(ErrorKind::Aborted, message)
+            .with_hint("delete the job, and submit it again"))
     }
 
     /// Fails if a stream of all results of a finished job has not had one for each input.
