@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Part, Problem, Report};
 use crate::queue::{Cause, GroupName};
-use crate::{Error, Kind};
+use crate::{Error, Kind, clock};
 
 /// One problem of one queue, schedule, lock or node.
 #[derive(Clone, Debug)]
@@ -176,6 +176,6 @@ impl Age {
     }
 
     pub(super) fn since(time: SystemTime) -> Self {
-        Self::Exactly(time.elapsed().unwrap_or_default())
+        Self::Exactly(clock::system_time().duration_since(time).unwrap_or_default())
     }
 }

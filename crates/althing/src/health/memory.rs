@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use althing_engine_api::sync::Mutex;
+use tokio::time::Instant;
 
 use super::outbox::RelayErrorsByQueue;
 use super::sagas::SagaSummary;

@@ -1,11 +1,9 @@
 //! Schedules whose ticks fail, hang or do not start.
 
-use std::time::SystemTime;
-
 use super::{Age, Finding, Health, Metric, Part, Problem, Report};
 use crate::queue::headline;
 use crate::schedule::Status;
-use crate::{Error, Page};
+use crate::{Error, Page, clock};
 
 const CHECKED_SCHEDULES_MAX: usize = 200;
 /// The number of ticks from which a frequent schedule is overdue, and the most that are counted.
@@ -14,7 +12,7 @@ const MISSED_TICKS_BOUNDS: (usize, usize) = (20, 1000);
 impl Health {
     /// Returns the finding for a schedule whose next tick should have started long ago.
     pub fn overdue(&self, schedule: &Status) -> Option<Finding> {
-        let now = SystemTime::now();
+        let now = clock::system_time();
         let limited = schedule.time_limit.zip(age_of_last_start(schedule));
         let is_within_limit = machine_running_tick(schedule).is_some()
             && limited.is_some_and(|(limit, age)| age.duration() < limit);

@@ -288,7 +288,7 @@ impl Delivery {
         let AttemptLabels { task, machine, detail } = &self.labels;
         let machine = machine.as_deref().map_or_else(crate::machine::host_name, str::to_owned);
         let worker = format!("{machine}:{}", std::process::id());
-        let start = std::time::SystemTime::now() - clock::since(self.received);
+        let start = clock::system_time() - clock::since(self.received);
         let mut record = AttemptRecord::new(self.attempt(), worker, start);
         record.task = task.as_deref().map(str::to_owned);
         record.time_limit = self.rules.time_limit;

@@ -2,6 +2,8 @@
 
 use std::time::SystemTime;
 
+use althing_engine_api::clock;
+
 use super::Message;
 
 /// The time in milliseconds, and 64 bits that start at random and count the messages of one call.
@@ -12,7 +14,10 @@ pub(super) struct GeneratedId(u128);
 impl GeneratedId {
     pub(super) fn next_after(previous: Option<Self>) -> Self {
         let first = || {
-            let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+            let time = clock::system_time()
+                .duration_since(SystemTime::UNIX_EPOCH)
+                .unwrap_or_default()
+                .as_millis();
             time << 64 | u128::from(rand::random::<u64>())
         };
         Self(previous.map_or_else(first, |previous| previous.0 + 1))

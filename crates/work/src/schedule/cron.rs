@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use althing_engine_api::{Error, ErrorKind};
+use althing_engine_api::{Error, ErrorKind, clock};
 use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
@@ -50,7 +50,9 @@ impl Cron {
         })?;
 
         let cron = Self { expression: expression.clone(), pattern, zone: TimeZone::UTC };
-        cron.next_after(SystemTime::now()).map(|_| cron).ok_or_else(|| invalid(&"it never ticks"))
+        cron.next_after(clock::system_time())
+            .map(|_| cron)
+            .ok_or_else(|| invalid(&"it never ticks"))
     }
 
     /// Reads the expression in a time zone of the IANA database, such as `Europe/Berlin`.

@@ -4,7 +4,7 @@
 use std::time::{Duration, SystemTime};
 
 use althing_client::{Client, Group, Guard};
-use althing_engine_api::{Error, ErrorKind};
+use althing_engine_api::{Error, ErrorKind, clock};
 use althing_macros::compile_once;
 
 use super::Cron;
@@ -26,7 +26,10 @@ pub(super) struct Peers {
 
 impl Peers {
     pub(super) async fn join(group: Group, lease: Duration, cron: &Cron) -> Result<Self, Error> {
-        let start = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
+        let start = clock::system_time()
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_micros();
         let payload =
             format!("{start:020}{OBEYS_PAUSES_MARK} {} {}", cron.expression(), cron.zone_name());
         let membership =
