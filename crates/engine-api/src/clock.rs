@@ -32,6 +32,11 @@ pub fn follow_paused_time() {
 }
 
 fn paused() -> Option<(Duration, SystemTime)> {
+    #[cfg(feature = "simulation")]
+    if let Some(elapsed) = althing_spawn::simulation::elapsed() {
+        return Some((elapsed, althing_spawn::simulation::time_of_day()?));
+    }
+
     let &(origin, monotonic, time) = ORIGIN.get()?;
     let before = Instant::now();
     let reading = tokio::time::Instant::now().into_std();

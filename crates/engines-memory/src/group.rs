@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use althing_engine_api::clock;
 use althing_engine_api::engine::Token;
 use althing_engine_api::queue::{
     AttemptRecord, BATCH_BYTES_MAX, ClaimOptions, Claimed, Control, Counts, Found, GroupName,
@@ -21,7 +22,7 @@ type Death = (SystemTime, Option<Box<AttemptRecord>>);
 static NEXT_TOKEN: AtomicU64 = AtomicU64::new(1);
 
 /// One group. Times are readings of the monotonic clock.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Group {
     pub(super) control: Control,
     /// Only `sent`, `done`, `purged` and `duplicates` are kept here.
@@ -46,13 +47,13 @@ pub(super) struct Group {
 }
 
 /// The unfinished messages of one key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Line {
     offered: Position,
     blocked: BTreeSet<Position>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Unfinished {
     message: Message,
     attempts: u32,
@@ -285,7 +286,7 @@ impl Group {
     ) -> Peeked {
         let Unfinished { message, attempts, record, .. } = &self.unfinished[&position];
         let cursor = Cursor { time: time.as_nanos() as u64, position }.encode();
-        let time = SystemTime::now() + time - now;
+        let time = clock::system_time() + time - now;
         let mut peeked = Peeked::new(cursor, message.clone(), *attempts, Some(time));
         peeked.is_blocked = self.blocked.contains(indexed);
         peeked.attempt = record.as_deref().cloned();
@@ -424,7 +425,7 @@ impl Group {
                 return;
             }
         } else {
-            self.dead.insert(position, (SystemTime::now(), record));
+            self.dead.insert(position, (clock::system_time(), record));
         }
         self.last_completion += 1;
         let cursor = self.last_completion;

@@ -6,6 +6,8 @@
 //! This crate is not for direct use, and its items can change in any release. Programs depend on
 //! `althing`.
 
+#[cfg(feature = "simulation")]
+mod backup;
 mod group;
 mod messages;
 mod state;
@@ -29,6 +31,8 @@ use futures_util::future::{BoxFuture, select_all};
 use tokio::sync::watch;
 use tokio::task::coop;
 
+#[cfg(feature = "simulation")]
+pub use backup::Backup;
 use state::State;
 
 /// The open stores of this process, by process ID and name. A forked child starts with none.
@@ -44,7 +48,15 @@ struct Memory {
 
 /// Returns the store that the URL names, creating it if necessary.
 pub fn open(url: &EngineUrl) -> Arc<dyn Engine> {
-    let name = url.path();
+    open_named(url.path())
+}
+
+/// Returns a new store in memory that no URL names.
+pub fn private_memory() -> Arc<dyn Engine> {
+    create("")
+}
+
+fn open_named(name: &str) -> Arc<Memory> {
     let key = (std::process::id(), name.to_owned());
     let mut open = OPEN_STORES.lock();
     open.retain(|_, state| state.strong_count() > 0);
@@ -54,11 +66,6 @@ pub fn open(url: &EngineUrl) -> Arc<dyn Engine> {
     let memory = create(name);
     open.insert(key, Arc::downgrade(&memory));
     memory
-}
-
-/// Returns a new store in memory that no URL names.
-pub fn private_memory() -> Arc<dyn Engine> {
-    create("")
 }
 
 fn create(name: &str) -> Arc<Memory> {
@@ -130,6 +137,10 @@ impl WaitQueues for Memory {
 
     async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
         Ok(self.lock_state().await.renew(lease))
+    }
+
+    async fn claims_of_lease(&self, lease: &Lease) -> Result<Option<Vec<Claim>>, Error> {
+        Ok(Some(self.lock_state().await.claims_of_lease(lease)))
     }
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {

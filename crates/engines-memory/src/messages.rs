@@ -27,7 +27,7 @@ static GUARANTEES: QueueGuarantees = QueueGuarantees::complete(Wakes::Told);
 /// All groups of one store.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queues {
-    groups: Arc<Mutex<BTreeMap<GroupName, Group>>>,
+    pub(super) groups: Arc<Mutex<BTreeMap<GroupName, Group>>>,
     changed: watch::Sender<()>,
 }
 

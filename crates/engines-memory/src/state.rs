@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use althing_engine_api::engine::{
-    Claim, ClaimId, Condition, Entry, Lease, ListedKey, Member, Page, QueuePosition, Resource,
-    Token, Write, Written,
+    Access, Claim, ClaimId, Condition, Entry, Lease, ListedKey, Member, Page, QueuePosition,
+    Resource, Token, Write, Written,
 };
 use althing_engine_api::{Error, ErrorKind};
 use tokio::sync::watch;
@@ -22,6 +22,7 @@ fn next_global_id() -> u64 {
 
 /// The leases, wait queues and entries of one store.
 #[derive(Debug, Default)]
+#[cfg_attr(feature = "simulation", derive(Clone))]
 pub(super) struct State {
     now: Duration,
     /// No lease or entry expires before this time.
@@ -48,7 +49,16 @@ struct StoredMember {
     removal: watch::Sender<()>,
 }
 
-#[derive(Debug)]
+/// A shared sender would keep the tasks that wait for the original asleep.
+#[cfg(feature = "simulation")]
+impl Clone for StoredMember {
+    fn clone(&self) -> Self {
+        let (lease, payload) = (self.lease.clone(), self.payload.clone());
+        Self { lease, payload, removal: watch::Sender::new(()), ..*self }
+    }
+}
+
+#[derive(Clone, Debug)]
 struct StoredEntry {
     value: Vec<u8>,
     revision: u64,
@@ -92,6 +102,22 @@ impl State {
     pub(super) fn renew(&mut self, lease: &Lease) -> bool {
         let end = self.schedule_expiry(lease.ttl);
         self.leases.get_mut(&lease.id).map(|ends| *ends = end).is_some()
+    }
+
+    pub(super) fn claims_of_lease(&self, lease: &Lease) -> Vec<Claim> {
+        let mut claims = Vec::new();
+        for (resource, members) in &self.resources {
+            let own = members.values().filter(|member| member.lease == lease.id);
+            claims.extend(own.map(|member| Claim {
+                line: resource.clone(),
+                id: member.claim,
+                lease: lease.clone(),
+                access: if member.is_shared { Access::Shared } else { Access::Exclusive },
+                waits: true,
+                payload: Arc::default(),
+            }));
+        }
+        claims
     }
 
     pub(super) fn revoke(&mut self, lease: &Lease) {

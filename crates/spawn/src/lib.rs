@@ -4,6 +4,9 @@
 //! box, all tasks of one output type share it. That costs an allocation, so the path of each
 //! message uses Tokio directly.
 
+#[cfg(feature = "simulation")]
+pub mod simulation;
+
 use std::any::Any;
 use std::pin::Pin;
 
@@ -19,7 +22,15 @@ pub fn task<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -
 pub fn boxed<T>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> Pin<Box<dyn Future<Output = T> + Send>> {
-    Box::pin(work)
+    Box::pin(in_this_process(work))
+}
+
+/// Marks the work of a new task, so that a simulation knows its process. Elsewhere it does nothing.
+#[inline]
+pub fn in_this_process<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    #[cfg(feature = "simulation")]
+    let work = simulation::in_current_process(work);
+    work
 }
 
 /// [`task`] for a [`JoinSet`].

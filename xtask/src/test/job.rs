@@ -24,7 +24,8 @@ const LIMIT: Duration = Duration::from_secs(15 * 60);
 const LONG_LIMIT: Duration = Duration::from_secs(60 * 60);
 
 /// The crates whose tests only compute. They run at the lowest priority.
-const PURE_CRATES: [&str; 6] = ["atomic-commit", "consensus", "fuzz", "gossip", "keyspace", "sim"];
+const PURE_CRATES: [&str; 7] =
+    ["atomic-commit", "consensus", "fuzz", "gossip", "keyspace", "sim", "world"];
 
 /// Selects the programs that have more tests in a build with planted bugs.
 const PLANTED_PROGRAMS: &str = "--test all -p althing-atomic-commit -p althing-consensus \

@@ -9,6 +9,7 @@ pub mod logging;
 pub mod login;
 pub mod member_names;
 pub mod pem;
+pub mod planted;
 pub mod runtime_probe;
 pub mod schemes;
 pub mod stored_claim;

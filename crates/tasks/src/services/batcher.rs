@@ -61,7 +61,7 @@ impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
             let mut state = self.state.lock();
             state.waiting.push_back((item, bytes, reply));
             if state.task.as_ref().is_none_or(AbortHandle::is_finished) {
-                let task = tokio::spawn(send_batches(
+                let task = althing_spawn::task(send_batches(
                     self.request.clone(),
                     self.state.clone(),
                     self.linger,

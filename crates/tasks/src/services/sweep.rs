@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use althing_client::logging;
 use althing_engine_api::engine::Page;
+use althing_engine_api::support::planted::{Bug, planted};
 use althing_engine_api::{Error, clock};
 use futures_util::future::join_all;
 use tokio::time::sleep;
@@ -153,6 +154,9 @@ impl Sweep<'_> {
             return Ok(None);
         }
 
+        if planted(Bug::SweepSendsNoTurn) {
+            return Ok(Some(0));
+        }
         let is_adopted = record.turn.is_none();
         let turn = stored.record.turn.get_or_insert_with(new_turn_id).clone();
         if !is_adopted || store.save(id, &stored).await?.is_some() {

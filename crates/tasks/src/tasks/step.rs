@@ -3,6 +3,7 @@
 //! The coordinator has the rules for retries, so each of its messages stands for one attempt.
 
 use althing_client::Client;
+use althing_engine_api::support::planted::{Bug, planted};
 use althing_work::queue::retry::retry_transient_or_full;
 use althing_work::queue::rules::storable_reason;
 use althing_work::queue::{Message, Queue};
@@ -64,6 +65,7 @@ async fn send_reply(
         // The worker gives an interrupted task back to its queue.
         Err(failure) if attempt.interrupt().ending().is_some() => return Err(failure),
         Err(failure) => match failure.next_action() {
+            FailureAction::Reject if planted(Bug::RefusalCountsAsDone) => StepAnswer::Done(None),
             FailureAction::Reject => StepAnswer::Refused(storable_reason(&failure)),
             FailureAction::Retry(_) => StepAnswer::Failed(storable_reason(&failure)),
             FailureAction::Postpone(_) | FailureAction::Release => return Err(failure),

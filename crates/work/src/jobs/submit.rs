@@ -9,6 +9,7 @@ use std::hash::Hasher as _;
 use std::pin::pin;
 use std::time::Duration;
 
+use althing_engine_api::support::planted::{Bug, planted};
 use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
 use futures_util::{Stream, StreamExt as _};
@@ -172,6 +173,9 @@ impl Partition {
         let request = || {
             let maybe_stored = std::mem::replace(&mut maybe_stored, unsent.len());
             async move {
+                if planted(Bug::SkipsUncertainBatch) && maybe_stored > 0 {
+                    return queue.send_all(Vec::<Message>::new()).await;
+                }
                 let received = if maybe_stored > 0 { queue.counts().await?.sent } else { 0 };
                 let arrived = received.saturating_sub(*stored).min(maybe_stored as u64);
                 queue.send_all(unsent[arrived as usize..].to_vec()).await

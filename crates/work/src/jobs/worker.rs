@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use althing_client::Guard;
 use althing_engine_api::backoff::Backoff;
+use althing_engine_api::support::planted::{Bug, planted};
 use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
 use althing_ring::Ring;
@@ -507,6 +508,10 @@ impl RunningJob {
             AttemptEnd::Returned(result) => result,
             AttemptEnd::Panicked(message) => Err(format!("the task panicked: {message}").into()),
             AttemptEnd::Interrupted(Ending::Stop, Some(failed)) => Err(failed),
+            AttemptEnd::Interrupted(..) if planted(Bug::InterruptedTaskFails) => {
+                drop(delivery.reject("it was interrupted").await);
+                return Ok(());
+            }
             AttemptEnd::Interrupted(..) => return Ok(()),
         };
 

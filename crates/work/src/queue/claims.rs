@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use althing_client::logging;
 use althing_client::term::Term;
+use althing_engine_api::support::planted::{Bug, planted};
 use althing_engine_api::{Error, clock};
 use tokio::time::sleep;
 
@@ -215,6 +216,9 @@ impl Claimer {
 
         let Some(interval) = interval.filter(|_| !messages.is_empty()) else { return Ok(()) };
         let has_turn = self.pace.try_acquire_turn(messages.len() as u32, interval).await;
+        if planted(Bug::StartsWithoutTurn) {
+            return Ok(());
+        }
         if !matches!(has_turn, Ok(true)) {
             for Claimed { receipt, .. } in messages.drain(..) {
                 inventory.update(|state| state.settle_unstarted(receipt, term, Outcome::Release));
@@ -244,6 +248,7 @@ impl Claimer {
         let mut options = ClaimOptions::new(&self.inventory.settings);
         options.attempts_max = rules.attempts_max.saturating_add(isolates.into());
         (options.running_max, options.poll) = (rules.running_max, self.poll);
+        options.running_max.take_if(|_| planted(Bug::IgnoresRunningLimit));
         options
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use althing_client::logging;
 use althing_client::term::Term;
 use althing_engine_api::clock;
+use althing_engine_api::support::planted::{Bug, planted};
 use tokio::sync::Mutex;
 
 use super::engine::{BATCH_MESSAGES_MAX, Claimed, Subscription};
@@ -64,6 +65,9 @@ impl Renewer {
             let term = Term::new(clock::now(), lease);
             let kept = engine.renew(&receipts).await.unwrap_or_else(|error| {
                 logging::debug!(%error, "cannot renew the leases of messages");
+                if planted(Bug::FailedRenewalCounts) {
+                    return vec![true; receipts.len()];
+                }
                 Vec::new()
             });
             for ((_, hold), is_kept) in batch.iter().zip(kept) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use althing_client::{Guard, Loss, logging};
+use althing_engine_api::support::planted::{Bug, planted};
 use althing_engine_api::{Error, clock};
 use althing_macros::compile_once;
 use futures_util::StreamExt as _;
@@ -65,6 +66,7 @@ impl Schedule {
     ) -> Result<(), Error> {
         let key = self.key();
         let is_stored = tokio::select! {
+            () = async {}, if planted(Bug::StartsUnstoredTick) => true,
             is_stored = turn.record.store_if_unchanged(&self.client, &key) => is_stored?,
             () = run.interrupted() => false,
         };
@@ -94,6 +96,8 @@ impl Schedule {
         // An extra tick can share its second with another tick, and is no duplicate of that.
         let extra = turn.trigger.map(|trigger| format!("#{}", trigger.id)).unwrap_or_default();
         let id = format!("{}@{due}{extra}", self.name);
+        let id =
+            if planted(Bug::SendsTickUnderOwnId) { format!("{id}{}", turn.tick.token) } else { id };
 
         // A message with a delay is meant to wait, so the next tick does not wait for it.
         turn.record.message = message.delay.is_zero().then(|| id.clone());

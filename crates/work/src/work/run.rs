@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use althing_client::Client;
+use althing_engine_api::support::planted::{Bug, planted};
 use althing_engine_api::{Error, ErrorKind, clock};
 use futures_util::future::FusedFuture;
 use futures_util::stream::FuturesUnordered;
@@ -161,6 +162,7 @@ impl SourceRunner {
     ) -> AttemptEnd<T, E> {
         let mut lost = pin!(lost.fuse());
         let cleanup = self.worker.cleanup;
+        let deadline = deadline.filter(|_| !planted(Bug::IgnoresTimeLimit));
         let overdue = clock::wait_until(deadline.unwrap_or_default());
 
         let (ending, cleanup) = tokio::select! {
@@ -234,7 +236,7 @@ pub(crate) fn spawn_aborting_on_drop(
         }
     }
 
-    let task = tokio::spawn(attempt);
+    let task = tokio::spawn(althing_spawn::in_this_process(attempt));
     let abort = AbortOnDrop(task.abort_handle());
     async move {
         let _abort = abort;

@@ -1,0 +1,95 @@
+//! Shows that random seeds find the faults that are not mended yet, and the planted bugs.
+//!
+//! A test skips the seeds that lack the features which its fault concerns.
+
+use althing_engine_api::support::planted::Bug;
+
+use crate::mix::{KnownFault, Mix, Switch};
+use crate::rules::Rule;
+use crate::runner;
+
+/// How many seeds run before a fault counts as not found.
+const RUNS_MAX: usize = 400;
+
+macro_rules! known_faults {
+    ($($test:ident: $fault:ident breaks $rule:ident with $($switch:ident),*;)*) => {$(
+        #[test]
+        fn $test() {
+            let draw = |seed| Mix::draw(seed, Some(KnownFault::$fault));
+            hunt(draw, Rule::$rule, &[$(Switch::$switch),*]);
+        }
+    )*};
+}
+
+known_faults! {
+    a_rate_that_starves_later_queues:
+        RateStarvesLaterQueues breaks NoIdleSlot with Rates, Priorities;
+    a_limit_that_keeps_expired_messages:
+        DeadLimitKeepsExpired breaks ExpiredGoFirst with Burst, DeadLimits, Expiry, Rejections;
+    an_alarm_for_an_expired_message:
+        ExpiryIsCritical breaks HealthIsQuiet with Expiry, Health;
+    failures_that_a_limit_hides:
+        DeletedFailuresAreUnseen breaks HealthNamesStall with DeadLimits, AllMessagesFail;
+    a_barred_step_that_counts_as_done:
+        BarredStepSucceeds breaks BooksAddUp with Sagas, EngineGoesBack;
+    a_step_that_charges_twice:
+        StepIdChanges breaks BooksAddUp with IdempotencyKeys;
+    a_settled_call_that_runs:
+        SettledCallRuns breaks SettledCallRests with OperatorSettles;
+    a_saga_whose_turn_is_taken:
+        TakenTurnStopsSaga breaks WorkEnds with OperatorReceivesTurns;
+    paused_turns_that_nobody_reports:
+        PausedTurnsAreUnseen breaks HealthNamesStall with Sagas, TurnsStayPaused;
+    a_deadline_that_comes_early:
+        DeadlineIsRoundedDown breaks DeadlineIsKept with Deadlines;
+    a_panic_that_escapes_the_attempts:
+        PanicEscapesStepAttempts breaks StepAttemptLimit with PanickingSteps, StepAttempts;
+}
+
+macro_rules! planted_bugs {
+    ($($test:ident: $bug:ident breaks $rule:ident with $($switch:ident),*;)*) => {
+        pub(crate) fn bug_named(name: &str) -> Bug {
+            match name {
+                $(stringify!($bug) => Bug::$bug,)*
+                _ => panic!("no bug is called {name}"),
+            }
+        }
+
+        $(#[test]
+        #[ignore = "needs soak"]
+        fn $test() {
+            let planted = || Some(stringify!($bug).to_owned());
+            let draw = |seed| Mix { planted: planted(), ..Mix::draw(seed, None) };
+            hunt(draw, Rule::$rule, &[$(Switch::$switch),*]);
+        })*
+    };
+}
+
+planted_bugs! {
+    a_failed_renewal_that_counts: FailedRenewalCounts breaks OneHolder with Queues, EngineDown;
+    an_ignored_running_limit: IgnoresRunningLimit breaks RunningLimit with MaxRunning;
+    a_start_without_a_turn: StartsWithoutTurn breaks RateLimit with Rates;
+    an_ignored_time_limit: IgnoresTimeLimit breaks WorkEnds with TimeLimits;
+    a_tick_that_is_stored_late: StartsUnstoredTick breaks TickOnce with Schedules, Deaths;
+    a_tick_with_two_ids: SendsTickUnderOwnId breaks TickOnce with TicksAsMessages, Faults;
+    a_skipped_batch: SkipsUncertainBatch breaks OneResult with Jobs, SlowInputs, Faults;
+    a_task_that_a_stop_fails: InterruptedTaskFails breaks OneResult with Jobs, Stops;
+    a_lost_turn: SweepSendsNoTurn breaks WorkEnds with Sagas, Faults;
+    a_refusal_that_counts_as_done: RefusalCountsAsDone breaks BooksAddUp with Refusals;
+}
+
+fn hunt(draw: impl Fn(u64) -> Mix, rule: Rule, switches: &[Switch]) {
+    let has_switches = |mix: &Mix| switches.iter().all(|switch| mix.switches.contains(switch));
+    let suspects = (0..).map(draw).filter(has_switches);
+
+    for (runs, mix) in (1..=RUNS_MAX).zip(suspects) {
+        let Some((broken, what)) = runner::run(&mix).broken else { continue };
+        if broken == rule {
+            // The failure must be that of this fault.
+            let usual = runner::run(&Mix::draw(mix.seed, None));
+            assert_eq!(usual.broken, None, "seed {} fails without the fault", mix.seed);
+            return println!("seed {}, run {runs}: {what}", mix.seed);
+        }
+    }
+    panic!("no seed finds it; a fault that is mended belongs no longer in `KnownFault`");
+}

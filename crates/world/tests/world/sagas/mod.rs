@@ -1,0 +1,238 @@
+//! A client places orders, each a saga of three tasks. The coordinators have machines of their own.
+
+mod shop;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing::Error;
+use althing::services::{Action, Coordinator, Operation, Plan, Repair, Status, TURNS_QUEUE};
+use althing_engine_api::sync::Mutex;
+use tokio::time::sleep;
+
+use self::shop::{Step, Undo};
+use crate::machines::{Program, Service};
+use crate::mix::{Dice, KnownFault, Switch};
+use crate::scenario::{insist, wait_for_end};
+use crate::world::{self, LEASE, RECOVERY_TIME, has, require};
+use crate::{driver, queues};
+
+const QUEUE: &str = "shop";
+const STEP_NAMES: [&str; 3] = ["reserve", "charge", "ship"];
+const STEP_ATTEMPTS: u32 = 2;
+const STEP_TIMEOUT: Duration = Duration::from_secs(8);
+const ACTIONS: [Switch; 5] = [
+    Switch::OperatorCancelsSagas,
+    Switch::OperatorSettles,
+    Switch::OperatorPausesTurns,
+    Switch::OperatorPurgesTurns,
+    Switch::OperatorReceivesTurns,
+];
+
+/// When the client has first tried to start each order.
+static PLACED_AT: Mutex<BTreeMap<u32, Duration>> = Mutex::new(BTreeMap::new());
+
+/// Returns the services of the shop, and that of a coordinator.
+pub(crate) fn start() -> (Vec<Service>, Service) {
+    tokio::spawn(place_orders());
+    for action in ACTIONS {
+        world::now_and_then(action, move |dice| async move {
+            act(action, dice).await.expect("the operator meets no fault");
+        });
+    }
+
+    let shop: Service = Arc::new(|program| Box::pin(run_shop(program)));
+    (vec![shop], Arc::new(|program| Box::pin(coordinate(program))))
+}
+
+pub(crate) async fn finish() -> Result<(), Error> {
+    let coordinator = Coordinator::new(world::engine());
+    // A holder can complete a turn that a failover has brought back.
+    if world::has_met(&[Switch::EngineGoesBack]) && !world::hunts(KnownFault::TakenTurnStopsSaga) {
+        sleep(RECOVERY_TIME).await;
+        for order in 0..order_count() {
+            let _ = coordinator.repair(&format!("order-{order}"), &Repair::retry()).await;
+        }
+    }
+
+    for order in 0..order_count() {
+        wait_for_end(async || {
+            let status = status(order).await?;
+            match &status {
+                Some(status) => settle_undo_of_settled_step(order, status).await,
+                None if is_lost(order) => place(&coordinator, order).await?,
+                None => {}
+            }
+
+            let state = status.as_ref().map(|status| status.state);
+            let is_finished = status.is_some_and(|status| status.is_finished());
+            Ok((!is_finished).then(|| format!("order-{order} is {state:?}")))
+        })
+        .await?;
+    }
+    // A late call must change nothing.
+    sleep(LEASE).await;
+
+    for order in 0..order_count() {
+        let status = status(order).await?.expect("it has finished");
+        let balances = [0, 1, 2].map(|step| shop::account(Step { order, step }).balance);
+        let right = [i32::from(status.state == "done"); 3];
+        let is_barred = (0..3).any(|step| shop::account(Step { order, step }).has_undo_row);
+        let is_excused = is_barred
+            && world::has_met(&[Switch::EngineGoesBack])
+            && !world::hunts(KnownFault::BarredStepSucceeds);
+        require!(
+            BooksAddUp,
+            balances == right || is_excused,
+            "order-{order} is {}, with {balances:?}",
+            status.state
+        );
+        check_deadline(order, &status);
+    }
+    Ok(())
+}
+
+pub(crate) async fn place(coordinator: &Coordinator, order: u32) -> Result<(), Error> {
+    let mut plan = Plan::new();
+    for step in 0..STEP_NAMES.len() {
+        let mut action = Action::task(QUEUE, &Step { order, step }).timeout(STEP_TIMEOUT);
+        action = action.backoff(Duration::from_millis(200), Duration::from_secs(2));
+        if is_past_pivot(step) {
+            world::meet(Switch::Pivots);
+            action = action.pivot();
+        } else {
+            action = action.undo_task::<Undo>(QUEUE);
+            if has(Switch::StepAttempts) {
+                action = action.attempts(STEP_ATTEMPTS);
+            }
+        }
+        plan = plan.step(action);
+    }
+
+    if let Some(time) = deadline(order) {
+        plan = plan.undo_after(time);
+    }
+    coordinator.start(&format!("order-{order}"), plan).await
+}
+
+pub(crate) fn order_count() -> u32 {
+    world::dice("orders").between(1, 6)
+}
+
+fn is_past_pivot(step: usize) -> bool {
+    has(Switch::Pivots) && step + 1 == STEP_NAMES.len()
+}
+
+fn deadline(order: u32) -> Option<Duration> {
+    let seconds = world::dice(&format!("deadline of {order}")).between(1, 4);
+    has(Switch::Deadlines).then(|| Duration::from_secs(seconds.into()))
+}
+
+async fn status(order: u32) -> Result<Option<Status>, Error> {
+    Coordinator::new(world::engine()).status(&format!("order-{order}")).await
+}
+
+async fn place_orders() {
+    let coordinator = Coordinator::new(&driver::connect("client"));
+    let mut dice = world::dice("pauses between orders");
+    for order in 0..order_count() {
+        sleep(dice.millis(0, 3000)).await;
+        world::note("client", format_args!("places order-{order}"));
+        PLACED_AT.lock().insert(order, world::now());
+        insist("place an order", || place(&coordinator, order)).await;
+    }
+}
+
+async fn run_shop(program: Program) -> Result<(), Error> {
+    let handlers = program.althing.tasks(QUEUE).handlers(program.name.clone());
+    let handlers = handlers.handle(shop::apply).handle(shop::undo);
+    handlers.consumer(|consumer| consumer.lease(LEASE)).run(program.worker(2)).await
+}
+
+async fn coordinate(program: Program) -> Result<(), Error> {
+    Coordinator::new(&program.althing).run_on(program.worker(8), Coordinator::RETENTION).await;
+    Ok(())
+}
+
+fn check_deadline(order: u32, status: &Status) {
+    let Some(time) = deadline(order) else { return };
+    if !status.transaction.reason.as_ref().is_some_and(|reason| reason.contains("deadline")) {
+        return;
+    }
+    world::meet(Switch::Deadlines);
+
+    let rounding = Duration::from_secs((!world::hunts(KnownFault::DeadlineIsRoundedDown)).into());
+    let earliest = PLACED_AT.lock()[&order] + time - rounding;
+    let undos =
+        (0..STEP_NAMES.len()).filter_map(|step| shop::account(Step { order, step }).first_undo);
+    let is_early = undos.min().is_some_and(|undo| undo < earliest);
+    let is_excused = world::has_met(&[Switch::WrongClocks]);
+    require!(
+        DeadlineIsKept,
+        !is_early || is_excused,
+        "order-{order} is undone before {earliest:?}"
+    );
+}
+
+async fn act(action: Switch, mut dice: Dice) -> Result<(), Error> {
+    let coordinator = Coordinator::new(world::engine());
+    let turns = world::engine().queue(TURNS_QUEUE);
+    let order = dice.between(0, order_count() - 1);
+    let id = format!("order-{order}");
+    let note = |event: &str| {
+        world::meet(action);
+        world::note("operator", event);
+    };
+
+    match action {
+        // Either is refused if the saga is missing, or has gone too far.
+        Switch::OperatorCancelsSagas => {
+            if coordinator.cancel(&id).await.is_ok() {
+                note(&format!("cancels {id}"));
+            }
+        }
+        Switch::OperatorSettles => {
+            let Some(status) = status(order).await? else { return Ok(()) };
+            if let Some(&(operation, step, _)) = status.transaction.work.due_calls().first() {
+                settle(Step { order, step }, operation).await;
+            }
+        }
+        _ if !turns.exists().await? => {}
+        Switch::OperatorPausesTurns => {
+            note("pauses the turns");
+            turns.pause().await?;
+            sleep(world::fault_length(&mut dice)).await;
+            world::note("operator", "resumes the turns");
+            turns.resume().await?;
+        }
+        Switch::OperatorPurgesTurns => note(&format!("purges {} turns", turns.purge().await?)),
+        _ => note(&format!("receives the turn {:?}", queues::receive_one(&turns).await?)),
+    }
+    Ok(())
+}
+
+/// The coordinator leaves that undo to the person who has done the step.
+async fn settle_undo_of_settled_step(order: u32, status: &Status) {
+    for (operation, step, _) in status.transaction.work.due_calls() {
+        let step = Step { order, step };
+        if operation == Operation::Undo && shop::account(step).is_done_by_hand {
+            settle(step, operation).await;
+        }
+    }
+}
+
+async fn settle(step: Step, operation: Operation) {
+    let id = format!("order-{}", step.order);
+    let repair = Repair::settle(operation, step.step, "done by hand", None);
+    if Coordinator::new(world::engine()).repair(&id, &repair).await.is_ok() {
+        world::meet(Switch::OperatorSettles);
+        let name = STEP_NAMES[step.step];
+        world::note("operator", format_args!("settles {operation:?} {name} of {id}"));
+        shop::settle(step, operation);
+    }
+}
+
+fn is_lost(order: u32) -> bool {
+    world::has_met(&[Switch::EngineGoesBack]) && PLACED_AT.lock().contains_key(&order)
+}
