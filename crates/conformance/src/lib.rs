@@ -22,6 +22,7 @@ mod faulty_engine;
 mod holder;
 #[cfg(doctest)]
 mod manual;
+mod model;
 mod operator;
 pub mod orders;
 mod proxy;

@@ -5,6 +5,7 @@ mod incidents;
 mod keys;
 mod leases;
 mod locks;
+mod model;
 mod primitives;
 mod wait_queues;
 
@@ -101,6 +102,9 @@ pub(crate) const CASES: &[Case] = cases! {
         locks_are_not_listed_as_keys
         a_key_with_a_ttl_expires
         a_watch_reports_the_latest_state;
+    model:
+        random_calls_of_keys_equal_the_model
+        random_calls_of_wait_queues_equal_the_model;
 };
 
 /// The cases that inject server or network faults.

@@ -172,7 +172,8 @@ pub trait WaitQueues: Send + Sync {
         false
     }
 
-    /// Removes the claim from its queue. Returns `false` if it was not there.
+    /// Removes the claim from its queue. Returns `false` if it was not there. The claim does not
+    /// enter again, unless the engine [remembers IDs](Self::remembers_names).
     async fn leave(&self, claim: &Claim) -> Result<bool, Error>;
 
     /// Returns whether the server retains every claim ID and slows down as they accumulate. If so,
