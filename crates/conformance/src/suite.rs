@@ -29,6 +29,8 @@ pub struct Setup {
     pub(crate) incident_needs: &'static str,
     /// What the cases need in addition whose code knows no engine.
     pub(crate) neutral_needs: &'static str,
+    /// Whether its queues answer as those of `mem:` do.
+    pub(crate) equals_model: bool,
     /// Whether the tables of the manual must have a row with its name.
     pub(crate) is_documented: bool,
     /// Follows the names that the cases store, on a server that outlives the run.
@@ -49,6 +51,7 @@ impl Setup {
             needs,
             incident_needs: "",
             neutral_needs: "",
+            equals_model: false,
             is_documented: false,
             suffix: String::new(),
             start: Arc::new(start),
@@ -78,6 +81,12 @@ impl Setup {
     #[must_use]
     pub fn with_jobs_in_soak(self) -> Self {
         Self { neutral_needs: "soak", ..self }
+    }
+
+    /// Leaves out the cases that hold for each engine whose queues answer as those of `mem:` do.
+    #[must_use]
+    pub fn equal_to_model(self) -> Self {
+        Self { equals_model: true, ..self }
     }
 
     pub(crate) fn of_engine(&(name, start): &Engine) -> Self {

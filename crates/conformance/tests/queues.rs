@@ -12,16 +12,14 @@ fn main() -> ExitCode {
     if let Some(code) = queue::run_if_child().or_else(orders::run_if_child) {
         return code;
     }
-    let with_all_cases = [
-        Setup::new("sqlite", "", servers::sqlite),
-        Setup::new("postgres", "postgres", servers::postgres),
-        Setup::new("redis", "redis", servers::redis),
-    ];
+    let with_all_jobs = [Setup::new("sqlite", "", servers::sqlite).equal_to_model()];
     let further = [
         Setup::new("memory", "", || Some(Deployment::local("mem:"))),
-        Setup::new("mariadb", "mariadb", servers::mysql),
-        Setup::new("etcd", "etcd", servers::etcd),
-        Setup::new("althing", "soak", || Some(servers::althing("raft"))),
+        Setup::new("postgres", "postgres", servers::postgres).equal_to_model(),
+        Setup::new("redis", "redis", servers::redis).equal_to_model(),
+        Setup::new("mariadb", "mariadb", servers::mysql).equal_to_model(),
+        Setup::new("etcd", "etcd", servers::etcd).equal_to_model(),
+        Setup::new("althing", "soak", || Some(servers::althing("raft"))).equal_to_model(),
         Setup::new("nats", "nats", servers::nats),
         Setup::new("rabbitmq", "rabbitmq", servers::rabbitmq),
         Setup::new("kafka", "kafka", servers::kafka),
@@ -35,7 +33,7 @@ fn main() -> ExitCode {
         Setup::new("kafka_cluster", "kafka, soak", servers::kafka_cluster),
     ];
     let others = servers::variants().chain(clusters).chain(Setup::given());
-    let engines = with_all_cases.into_iter().chain(further.map(Setup::with_jobs_in_soak));
+    let engines = with_all_jobs.into_iter().chain(further.map(Setup::with_jobs_in_soak));
     let setups = engines.map(Setup::documented).chain(others);
     let results = setups.map(|setup| queue::run_on(&setup));
     suite::exit_code(results.chain([brokers::run(), outbox::run()]))

@@ -76,14 +76,10 @@ const CASES: &[Case] = cases! {
         a_generated_id_names_a_message_and_drops_none
         peeking_lists_each_message_in_its_state
         an_id_is_found_in_any_state_and_a_wait_can_be_ended
-        a_cancelled_message_is_gone_and_frees_its_key
-        a_postponed_message_keeps_its_attempts
         a_failed_attempt_leaves_a_record
-        a_paused_group_delivers_nothing
         a_missing_name_is_an_error_with_the_nearest;
     purging:
         a_message_replaces_those_of_its_key_that_wait
-        a_replaced_message_that_is_sent_again_stays_replaced
         the_last_of_racing_replacements_runs
         the_dead_are_limited_in_number_and_age;
     schedules:
@@ -94,6 +90,23 @@ const CASES: &[Case] = cases! {
         a_crash_makes_only_the_message_dead_that_causes_it;
     jobs:
         each_input_of_a_job_ends_as_one_result;
+};
+
+/// Like [`CASES`], for what `crates/world` and the comparison with the model prove together. They
+/// run on the model, and on the engines that differ from it.
+const MODEL_CASES: &[Case] = cases! {
+    handlers:
+        a_time_limit_frees_the_key_of_a_hung_handler
+        a_graceful_stop_finishes_what_runs_and_costs_no_attempt
+        a_queue_of_lower_priority_waits_for_the_higher_one
+        an_expired_message_is_dead_and_frees_its_key
+        a_rate_holds_across_consumers;
+    operating:
+        a_cancelled_message_is_gone_and_frees_its_key
+        a_postponed_message_keeps_its_attempts
+        a_paused_group_delivers_nothing;
+    purging:
+        a_replaced_message_that_is_sent_again_stays_replaced;
 };
 
 /// Like [`CASES`], for further rules of code that uses only queues, keys and locks.
@@ -161,6 +174,8 @@ pub fn run_on(setup: &Setup) -> bool {
         trial(name, needs, &servers, move |context, _| finish(3 * TEST_TIMEOUT, case(context)))
     };
     let cases = CASES.iter().map(|case| parallel(case, ""));
+    let model_cases = MODEL_CASES.iter().filter(|_| !setup.equals_model);
+    let cases = cases.chain(model_cases.map(|case| parallel(case, "")));
     let cases = cases.chain(NEUTRAL_CASES.iter().map(|case| parallel(case, setup.neutral_needs)));
     let row = setup.is_documented.then(|| {
         trial("the_table_is_up_to_date", "", &servers, |context, servers| {
