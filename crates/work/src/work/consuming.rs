@@ -321,6 +321,10 @@ impl<A> MessageSource<'_, A> {
                     let Some(slot) = self.worker.slots.acquire_or_time_out(1).await else {
                         continue;
                     };
+                    // It can expire while it waits for the slot. The next claim makes it dead.
+                    if delivery.message().has_expired() {
+                        continue;
+                    }
                     delivery.allow_cleanup(self.worker.cleanup);
                     return Ok(Some(AdmittedMessage { delivery, slot, admitted }));
                 }
