@@ -38,12 +38,18 @@ pub fn time_of_day() -> Option<SystemTime> {
     Some(if error_ms < 0 { right_time - error } else { right_time + error })
 }
 
+/// Returns the name of the process whose task runs now.
+pub fn current_name() -> Option<String> {
+    CURRENT.with_borrow(|process| Some(process.as_ref()?.state().name.clone()))
+}
+
 /// A handle of one simulated process.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Process(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
+    name: String,
     /// It freezes when this is zero.
     polls_left: Option<u32>,
     /// The tasks that were woken while it was frozen.
@@ -52,6 +58,11 @@ struct State {
 }
 
 impl Process {
+    /// Returns a process without a task.
+    pub fn new(name: &str) -> Self {
+        Self(Arc::new(Mutex::new(State { name: name.to_owned(), ..State::default() })))
+    }
+
     /// Makes `work`, and each task that it starts, a part of this process.
     pub fn own<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
         Owned { process: Some(self.clone()), work: Box::pin(work) }

@@ -66,10 +66,10 @@ macro_rules! planted_bugs {
 }
 
 planted_bugs! {
-    a_failed_renewal_that_counts: FailedRenewalCounts breaks OneHolder with Queues, EngineDown;
+    a_failed_renewal_that_counts: FailedRenewalCounts breaks OneHolder with Queues, CutOffs;
     an_ignored_running_limit: IgnoresRunningLimit breaks RunningLimit with MaxRunning;
     a_start_without_a_turn: StartsWithoutTurn breaks RateLimit with Rates;
-    an_ignored_time_limit: IgnoresTimeLimit breaks WorkEnds with TimeLimits;
+    an_ignored_time_limit: IgnoresTimeLimit breaks OneHolder with TimeLimits;
     a_tick_that_is_stored_late: StartsUnstoredTick breaks TickOnce with Schedules, Deaths;
     a_tick_with_two_ids: SendsTickUnderOwnId breaks TickOnce with TicksAsMessages, Faults;
     a_skipped_batch: SkipsUncertainBatch breaks OneResult with Jobs, SlowInputs, Faults;
@@ -84,11 +84,12 @@ fn hunt(draw: impl Fn(u64) -> Mix, rule: Rule, switches: &[Switch]) {
 
     for (runs, mix) in (1..=RUNS_MAX).zip(suspects) {
         let Some((broken, what)) = runner::run(&mix).broken else { continue };
+        println!("seed {} breaks {broken:?}: {what}", mix.seed);
         if broken == rule {
             // The failure must be that of this fault.
             let usual = runner::run(&Mix::draw(mix.seed, None));
             assert_eq!(usual.broken, None, "seed {} fails without the fault", mix.seed);
-            return println!("seed {}, run {runs}: {what}", mix.seed);
+            return println!("found in run {runs}");
         }
     }
     panic!("no seed finds it; a fault that is mended belongs no longer in `KnownFault`");

@@ -61,7 +61,9 @@ async fn findings(health: &Health) -> Vec<Finding> {
 /// Returns whether the finding needs a person.
 async fn is_true(finding: &Finding) -> Result<bool, Error> {
     Ok(match finding.problem {
-        Problem::DeadMessages if !world::hunts(KnownFault::ExpiryIsCritical) => true,
+        Problem::DeadMessages if !world::hunts(KnownFault::ExpiryIsCritical) => {
+            world::engine().queue(&finding.name).counts().await?.dead > 0
+        }
         Problem::DeadMessages => {
             !has(Switch::Expiry)
                 || finding.name == "shop"
@@ -70,7 +72,7 @@ async fn is_true(finding: &Finding) -> Result<bool, Error> {
         Problem::JobFailed => jobs::has_failed_tasks().await?,
         Problem::MissingResults => world::has_met(&[Switch::EngineGoesBack]),
         // The processes never stop to take turns at the lock.
-        Problem::LongWait => true,
+        Problem::LongWait => finding.part == Part::Locks,
         _ => false,
     })
 }

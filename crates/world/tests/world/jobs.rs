@@ -1,6 +1,6 @@
 //! A client submits a job, and every process works for it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ const NAME: &str = "squares";
 
 /// The inputs for which a handler has returned an output.
 static COMPUTED: Mutex<BTreeSet<u64>> = Mutex::new(BTreeSet::new());
+static LAST_STARTS: Mutex<BTreeMap<u64, Duration>> = Mutex::new(BTreeMap::new());
 static IS_SUBMITTED: Mutex<bool> = Mutex::new(false);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,6 +71,7 @@ pub(crate) async fn finish() -> Result<(), Error> {
         return Ok(());
     }
 
+    require!(OneResult, results.is_ok(), "the results fail: {results:?}");
     let results = results?;
     let inputs = Vec::from_iter(results.iter().map(|result| result.input));
     require!(OneResult, inputs.iter().copied().eq(0..input_count()), "results for {inputs:?}");
@@ -95,7 +97,7 @@ async fn submit_until_accepted() {
     for life in 1.. {
         let name = format!("submit.{life}");
         let client = driver::connect(&name);
-        let process = Process::default();
+        let process = Process::new(&name);
         let submission = tokio::spawn(process.own(async move { submit(&client, NAME).await }));
 
         let is_mortal = has(Switch::SubmitterDies) && world::now() < FAULTS_END;
@@ -165,8 +167,14 @@ async fn square(process: Arc<str>, task: Task<u64>) -> Result<u64, Failed<u64>> 
     world::meet(Switch::Jobs);
     world::note_start(&process, format_args!("input {input}, attempt {}", task.attempt));
 
+    let start = world::now();
+    LAST_STARTS.lock().insert(input, start);
     let mut dice = world::dice(&format!("time of input {input}"));
     sleep(if dice.percent(15) { 2 * LEASE } else { dice.millis(0, 2000) }).await;
+
+    let is_alone = LAST_STARTS.lock()[&input] == start;
+    let is_excused = world::has_met(&[Switch::Freezes]);
+    require!(OneHolder, is_alone || is_excused, "{process} still works on input {input}");
 
     match fate(input) {
         Fate::Succeeds => {

@@ -118,7 +118,7 @@ impl Consumer {
             let Some(id) = ids.get(receipt) else { continue };
             match outcome {
                 Outcome::Done { .. } => {
-                    world::note("engine", format_args!("{id} is done"));
+                    world::note("engine", format_args!("message {id} is done"));
                     record(id, |history| history.completions += 1);
                 }
                 Outcome::Dead { reason, .. } => {

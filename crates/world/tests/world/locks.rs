@@ -50,12 +50,24 @@ async fn take_turns(program: Program) -> Result<(), Error> {
 
         // Some holders outlast a lease, and so depend on its renewal.
         let hold_time = if dice.percent(15) { 2 * LEASE } else { dice.millis(50, 1500) };
-        let _ = guard.run(sleep(hold_time)).await;
+        let _ = guard.run(hold(&program.name, hold_time)).await;
         world::note(&program.name, "releases the lock");
         Arc::into_inner(guard).expect("the checks keep no guard").release().await?;
         sleep(dice.millis(0, 1500)).await;
     }
     Ok(())
+}
+
+/// It does not ask the guard, whose answer can be the fault.
+async fn hold(name: &str, time: Duration) {
+    let start = world::now();
+    sleep(time).await;
+
+    let next = GRANTS.lock().last().map(|grant| (grant.time, grant.holder.clone()));
+    if let Some((_, holder)) = next.filter(|(time, _)| *time > start) {
+        let is_excused = has(Switch::Semaphores) || world::was_frozen_since(name, start);
+        require!(LockExcludes, is_excused, "{name} still works, and {holder} has got the lock");
+    }
 }
 
 fn check_grant(name: &Arc<str>, guard: &Arc<Guard>) {

@@ -1,4 +1,4 @@
-//! The machines, whose processes die, stop, freeze and have wrong clocks.
+//! The machines, whose processes die, stop, freeze, are cut off and have wrong clocks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,11 +12,13 @@ use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 
 use crate::mix::{Dice, Switch};
-use crate::{driver, world};
+use crate::{driver, network, world};
 
 /// How long a supervisor waits before it starts a service again that has ended.
 pub(crate) const RESTART_PAUSE: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_secs(1);
+const FAULTS: [Switch; 5] =
+    [Switch::Deaths, Switch::Stops, Switch::Freezes, Switch::CutOffs, Switch::WrongClocks];
 
 static MACHINES: Mutex<Vec<Arc<Machine>>> = Mutex::new(Vec::new());
 
@@ -50,7 +52,7 @@ impl Program {
         let program = Self {
             name: name.into(),
             althing: driver::connect(name),
-            process: Process::default(),
+            process: Process::new(name),
             workers: Arc::default(),
             is_stopping: Arc::default(),
         };
@@ -120,7 +122,7 @@ pub(crate) fn disturb() {
     if MACHINES.lock().is_empty() {
         return;
     }
-    for fault in [Switch::Deaths, Switch::Stops, Switch::Freezes, Switch::WrongClocks] {
+    for fault in FAULTS {
         world::now_and_then(fault, move |mut dice| async move {
             let machine = dice.pick(&MACHINES.lock()).clone();
             if !machine.is_disturbed.swap(true, Ordering::Relaxed) {
@@ -159,6 +161,10 @@ async fn strike(machine: &Machine, fault: Switch, mut dice: Dice) {
             process.freeze_after(awaits);
             sleep(length).await;
             process.thaw();
+        }
+        Switch::CutOffs => {
+            note(format!("is cut off for {length:?}"));
+            network::cut_off(&name, length).await;
         }
         _ => {
             let error_ms = i64::from(dice.between(0, 12_000)) - 6000;

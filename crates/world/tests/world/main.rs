@@ -55,9 +55,9 @@ fn one_seed_gives_one_run() {
 /// `ALTHING_SEED` replaces the first seed, and `ALTHING_SEEDS` their number.
 #[test]
 fn every_seed_keeps_the_rules() {
-    let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    let first = number("ALTHING_SEED");
-    let count = number("ALTHING_SEEDS").unwrap_or(if first.is_some() { 1 } else { SEEDS });
+    let first = number_in("ALTHING_SEED");
+    let count = number_in("ALTHING_SEEDS").unwrap_or(if first.is_some() { 1 } else { SEEDS });
+    assert!(count > 0, "ALTHING_SEEDS must be at least 1");
 
     let first = first.unwrap_or(0);
     check(first..first + count);
@@ -87,6 +87,12 @@ mod soak {
         part_9 80_000..90_000;
         part_10 90_000..100_000;
     }
+}
+
+fn number_in(variable: &str) -> Option<u64> {
+    let text = env::var(variable).ok()?;
+    let number = text.parse::<u32>();
+    Some(number.unwrap_or_else(|error| panic!("{variable}={text}: {error}")).into())
 }
 
 fn check(seeds: Range<u64>) {

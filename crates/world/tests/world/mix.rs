@@ -53,6 +53,7 @@ switches! {
 
     Schedules 20,
     CatchUp 40 needs Schedules,
+    SkipMissed 30 needs Schedules,
     TicksAsMessages 40 needs Schedules,
     LongTicks 30 needs Schedules,
 
@@ -81,6 +82,7 @@ switches! {
     Deaths 45 needs Faults,
     Stops 25 needs Faults,
     Freezes 35 needs Faults,
+    CutOffs 35 needs Faults,
     WrongClocks 20 needs Faults,
     LateRequests 30 needs Faults,
     LostRequests 30 needs Faults,

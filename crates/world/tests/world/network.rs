@@ -1,5 +1,6 @@
 //! What happens to a request between a process and the engine.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -32,15 +33,23 @@ const REQUESTS_PER_SECOND: u64 = 120;
 
 static CONDITION: LazyLock<watch::Sender<Condition>> = LazyLock::new(Default::default);
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct Condition {
     is_down: bool,
     is_full: bool,
     failovers: u64,
+    /// The processes that cannot reach it.
+    cut_off: BTreeSet<String>,
 }
 
 pub(crate) fn failovers() -> u64 {
     CONDITION.borrow().failovers
+}
+
+pub(crate) async fn cut_off(process: &str, length: Duration) {
+    CONDITION.send_modify(|condition| _ = condition.cut_off.insert(process.to_owned()));
+    sleep(length).await;
+    CONDITION.send_modify(|condition| _ = condition.cut_off.remove(process));
 }
 
 /// Takes the engine down or back, and fills its disk, now and then.
@@ -88,6 +97,8 @@ pub(crate) struct Connection {
     /// The faults that this connection can have, and the percentage of requests that get one.
     faults: Vec<Switch>,
     fault_percent: u32,
+    /// A network drops packets, or refuses them.
+    hangs_when_cut_off: bool,
 }
 
 impl Connection {
@@ -95,7 +106,14 @@ impl Connection {
         let mut dice = world::dice(&format!("connection of {process}"));
         let faults = FAULTS.into_iter().filter(|fault| world::has(*fault)).collect();
         let fault_percent = *dice.pick(&[1, 3, 12]);
-        Self { process: process.to_owned(), dice: Mutex::new(dice), faults, fault_percent }
+        let hangs_when_cut_off = dice.percent(50);
+        Self {
+            process: process.to_owned(),
+            dice: Mutex::new(dice),
+            faults,
+            fault_percent,
+            hangs_when_cut_off,
+        }
     }
 
     pub(crate) async fn send<T: Send + 'static>(&self, request: Request<T>) -> Result<T, Error> {
@@ -123,7 +141,9 @@ impl Connection {
 
         let mut condition = CONDITION.subscribe();
         let failovers = failovers();
-        let is_broken = |now: &Condition| now.is_down || now.failovers > failovers;
+        let is_broken = |now: &Condition| {
+            now.is_down || now.failovers > failovers || now.cut_off.contains(&self.process)
+        };
         tokio::select! {
             result = outside(change) => result,
             _ = condition.wait_for(is_broken) => Err(no_reply()),
@@ -144,7 +164,12 @@ impl Connection {
 
         let latency = self.dice.lock().millis(1, 4);
         sleep(latency).await;
-        if CONDITION.borrow().is_down {
+        let is_cut_off = CONDITION.borrow().cut_off.contains(&self.process);
+        if is_cut_off && self.hangs_when_cut_off {
+            sleep(TIMEOUT).await;
+            return Err(no_reply());
+        }
+        if is_cut_off || CONDITION.borrow().is_down {
             return Err(Error::new(ErrorKind::Unreachable, "the connection is refused"));
         }
         Ok(())

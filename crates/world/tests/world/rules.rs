@@ -11,14 +11,18 @@ pub(crate) enum Rule {
     KeyOrder,
     AttemptLimit,
     StartsInTime,
+    BackoffIsKept,
     RateLimit,
     RunningLimit,
     ExpiredGoFirst,
     TickOnce,
     NoTickSkipped,
+    NoStaleTick,
     OneResult,
     BooksAddUp,
     StepAttemptLimit,
+    UndoOrder,
+    CancelUndoes,
     DeadlineIsKept,
     SettledCallRests,
     WorkEnds,
@@ -44,6 +48,10 @@ impl Rule {
                 | Self::RateLimit
                 | Self::RunningLimit
                 | Self::TickOnce
+                | Self::BackoffIsKept
+                | Self::NoTickSkipped
+                | Self::UndoOrder
+                | Self::CancelUndoes
                 | Self::DeadlineIsKept
         )
     }
@@ -57,12 +65,16 @@ impl Rule {
                 "Each grant and each delivery has a greater token than the earlier ones."
             }
             Self::MessageEndsOnce => "A message stays until it is done, dead or purged.",
-            Self::OneHolder => "A delivery is lost before another consumer can have the message.",
+            Self::OneHolder => "A handler is stopped before another worker can have its work.",
             Self::KeyOrder => {
                 "Messages with one key are delivered one at a time, in the order of sending."
             }
             Self::AttemptLimit => "After its last attempt a message is dead, and not before.",
             Self::StartsInTime => "No attempt starts before the delay, or after the expiry.",
+            Self::BackoffIsKept => "A failed attempt is repeated after its back-off.",
+            Self::NoStaleTick => "Of several missed ticks, only the latest runs.",
+            Self::UndoOrder => "A saga undoes its steps in reverse order.",
+            Self::CancelUndoes => "A saga that is cancelled ends as undone.",
             Self::RateLimit => {
                 "The consumers of a group start as many attempts as its rate allows."
             }

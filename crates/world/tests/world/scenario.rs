@@ -133,7 +133,12 @@ struct LogLine;
 
 impl io::Write for LogLine {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        world::note("log", String::from_utf8_lossy(line).trim());
+        let text = String::from_utf8_lossy(line);
+        // The runner gives the process no certificates.
+        if !text.contains("ca-certificates") {
+            let process = simulation::current_name().unwrap_or_else(|| "client".to_owned());
+            world::note(&process, format_args!("logs: {}", text.trim()));
+        }
         Ok(line.len())
     }
 

@@ -8,18 +8,33 @@ use althing::Error;
 use althing::queue::Message;
 use althing::schedule::{Cron, Missed, Tick};
 use althing::work::{Attempt, Failure};
+use althing_engine_api::clock;
 use althing_engine_api::sync::Mutex;
 use tokio::time::sleep;
 
 use crate::ledger;
 use crate::machines::{Program, Service};
 use crate::mix::Switch;
+use crate::rules::Rule;
 use crate::scenario::wait_for_end;
-use crate::world::{self, FAULTS_END, LEASE, has, require};
+use crate::world::{self, FAULTS_END, LEASE, RECOVERY_TIME, has, require};
 
 const NAME: &str = "report";
 const QUEUE: &str = "ticks";
 const PERIOD_SECONDS: u64 = 2;
+/// The faults that can come between the choice of a tick and its start.
+const DELAYS: &[Switch] = &[
+    Switch::Freezes,
+    Switch::CutOffs,
+    Switch::WrongClocks,
+    Switch::LateRequests,
+    Switch::LostRequests,
+    Switch::DoubledRequests,
+    Switch::LateReplies,
+    Switch::LostReplies,
+    Switch::EngineDown,
+    Switch::EngineFull,
+];
 
 static TICKS: Mutex<Ticks> = Mutex::new(Ticks {
     started: BTreeSet::new(),
@@ -53,19 +68,38 @@ pub(crate) async fn finish() -> Result<(), Error> {
     })
     .await?;
 
-    // A call is not repeated if its process dies, and a message can wait for its lease.
-    if has(Switch::CatchUp) && !world::has_had_faults() {
+    if has(Switch::CatchUp) && world::is_promised(Rule::NoTickSkipped) {
         world::meet(Switch::CatchUp);
-        let ticks = Vec::from_iter(TICKS.lock().started.iter().copied());
-        let gap = ticks.windows(2).find(|pair| pair[1] - pair[0] != PERIOD_SECONDS);
-        require!(NoTickSkipped, gap.is_none(), "no tick has run between {gap:?}");
+        // A fault can cost the one call that was stored but not started. A message waits for at
+        // most its lease.
+        let allowed = if has(Switch::TicksAsMessages) { 0 } else { world::fault_count() };
+        let last = *TICKS.lock().started.last().expect("a tick has started");
+        if skipped_before(last).len() > allowed {
+            sleep(RECOVERY_TIME).await;
+        }
+
+        let skipped = skipped_before(last);
+        require!(NoTickSkipped, skipped.len() <= allowed, "the ticks {skipped:?} have not run");
     }
     Ok(())
 }
 
+fn skipped_before(last: u64) -> Vec<u64> {
+    let started = &TICKS.lock().started;
+    let all = (*started.first().unwrap_or(&last)..last).step_by(PERIOD_SECONDS as usize);
+    all.filter(|time| !started.contains(time)).collect()
+}
+
 async fn run_schedule(program: Program) -> Result<(), Error> {
     let cron = Cron::new(&format!("*/{PERIOD_SECONDS} * * * * *"))?;
-    let missed = if has(Switch::CatchUp) { Missed::All } else { Missed::Latest };
+    let missed = match (has(Switch::CatchUp), has(Switch::SkipMissed)) {
+        (true, _) => Missed::All,
+        (false, true) => {
+            world::meet(Switch::SkipMissed);
+            Missed::Skip
+        }
+        (false, false) => Missed::Latest,
+    };
     let schedule = program.althing.schedule(NAME, cron).missed(missed).lease(LEASE);
     let worker = program.worker(1);
 
@@ -81,6 +115,11 @@ async fn call(process: Arc<str>, tick: Tick) -> Result<(), Failure> {
     let time = unix_seconds(tick.time);
     let is_first = record_start(&process, time);
     require!(TickOnce, is_first, "tick {time} starts again on {process}");
+
+    let age = clock::system_time().duration_since(tick.time).unwrap_or_default();
+    let is_stale = age.as_secs() > PERIOD_SECONDS && !has(Switch::CatchUp);
+    let is_excused = world::has_met(DELAYS);
+    require!(NoStaleTick, !is_stale || is_excused, "tick {time} starts {age:?} late");
 
     let _running = scopeguard::guard((), |()| TICKS.lock().running -= 1);
     TICKS.lock().running += 1;

@@ -31,7 +31,8 @@ struct World {
     mix: Mix,
     engine: OnceLock<Althing>,
     verdict: Mutex<Verdict>,
-    last_fault: Mutex<Option<Duration>>,
+    /// Each fault, whom it has struck, and its end.
+    faults: Mutex<Vec<(Switch, String, Duration)>>,
 }
 
 /// How a run has ended.
@@ -48,12 +49,8 @@ pub(crate) struct Verdict {
 }
 
 pub(crate) fn create(mix: Mix) {
-    let world = World {
-        mix,
-        engine: OnceLock::new(),
-        verdict: Mutex::default(),
-        last_fault: Mutex::default(),
-    };
+    let world =
+        World { mix, engine: OnceLock::new(), verdict: Mutex::default(), faults: Mutex::default() };
     WORLD.set(world).expect("a process has one world");
     print!("{TIMELINE_MARK}");
 }
@@ -120,9 +117,19 @@ pub(crate) fn note_fault(fault: Switch, lasts: Duration, who: &str, event: impl 
     meet(fault);
     meet(Switch::Faults);
     note(who, event);
+    world().faults.lock().push((fault, who.to_owned(), now() + lasts));
+}
 
-    let mut last_fault = world().last_fault.lock();
-    *last_fault = (*last_fault).max(Some(now() + lasts));
+pub(crate) fn fault_count() -> usize {
+    world().faults.lock().len()
+}
+
+/// Returns whether this process can have missed the end of a lease that began at this time.
+pub(crate) fn was_frozen_since(process: &str, time: Duration) -> bool {
+    let faults = world().faults.lock();
+    faults
+        .iter()
+        .any(|(fault, who, end)| *fault == Switch::Freezes && who == process && *end >= time)
 }
 
 pub(crate) fn has_had_faults() -> bool {
@@ -131,7 +138,7 @@ pub(crate) fn has_had_faults() -> bool {
 
 /// Returns whether no fault can excuse anything now.
 pub(crate) fn is_calm() -> bool {
-    world().last_fault.lock().is_none_or(|time| now() > time + RECOVERY_TIME)
+    world().faults.lock().iter().all(|(.., end)| now() > *end + RECOVERY_TIME)
 }
 
 /// Counts a request to the engine, and returns the numbers of requests and of pieces of work.

@@ -9,8 +9,8 @@ use althing::work::{Attempt, Failure};
 use althing_engine_api::sync::Mutex;
 use tokio::time::sleep;
 
-use super::plan::{MessagePlan, PLAN};
-use super::{SENT_AT, TAKEN_BY_OPERATOR};
+use super::plan::{BACKOFF, MessagePlan, PLAN};
+use super::{SENT_AT, is_deleted};
 use crate::ledger;
 use crate::mix::Switch;
 use crate::world::{self, has, require};
@@ -45,6 +45,8 @@ struct Running {
 pub(super) struct Attempts {
     count: u32,
     last_token: u64,
+    /// The number of the last attempt that has failed while it was held, and when.
+    last_failure: Option<(u32, Duration)>,
     pub(super) successes: u32,
     /// It was rejected, or its last attempt has had a mishap.
     pub(super) has_failed_for_good: bool,
@@ -86,10 +88,15 @@ pub(super) async fn handle(process: Arc<str>, attempt: Attempt) -> Result<(), Fa
     if attempt.is_held() {
         STATE.lock().check_start(index, &attempt);
     }
-    let count = STATE.lock().record_start(index, Running { process, message, attempt });
+    let running = Running { process: process.clone(), message, attempt: attempt.clone() };
+    let count = STATE.lock().record_start(index, running);
     let _running = scopeguard::guard((), |()| drop(STATE.lock().running.remove(&token)));
 
     sleep(message.work_time).await;
+    let is_alone = attempts_at(&message.id).last_token == token;
+    let is_excused = is_deleted(message) || world::has_met(&[Switch::Freezes]);
+    require!(OneHolder, is_alone || is_excused, "{process} still works on {}", message.id);
+
     let Some((mishap, _)) = message.mishap.filter(|(_, times)| count <= *times) else {
         STATE.lock().attempts_of(message).successes += 1;
         return Ok(());
@@ -98,6 +105,9 @@ pub(super) async fn handle(process: Arc<str>, attempt: Attempt) -> Result<(), Fa
     world::meet(mishap);
     let is_final = mishap == Switch::Rejections || is_last && mishap != Switch::Postponements;
     STATE.lock().attempts_of(message).has_failed_for_good |= is_final;
+    if attempt.is_held() && matches!(mishap, Switch::Retries | Switch::Panics) {
+        STATE.lock().attempts_of(message).last_failure = Some((attempt.number(), world::now()));
+    }
     match mishap {
         Switch::Rejections => Err(Failure::reject("the card is declined")),
         Switch::Postponements => Err(Failure::postpone(Duration::from_millis(700), "not yet")),
@@ -157,7 +167,8 @@ impl State {
         self.check_attempt_number(message, attempt);
         self.check_rate(message.queue);
         // A deletion frees a message's key and ID before its handler has stopped.
-        if TAKEN_BY_OPERATOR.lock().is_empty() {
+        if !is_deleted(message) {
+            self.check_backoff(message, attempt);
             self.check_holders(message, attempt);
             self.check_order(index);
         }
@@ -190,6 +201,13 @@ impl State {
         );
     }
 
+    fn check_backoff(&mut self, message: &MessagePlan, attempt: &Attempt) {
+        let Some((number, time)) = self.attempts_of(message).last_failure.take() else { return };
+        // The last quarter of a back-off is random.
+        let is_early = attempt.number() == number + 1 && world::now() < time + BACKOFF.0 * 3 / 4;
+        require!(BackoffIsKept, !is_early, "{} has failed only at {time:?}", message.id);
+    }
+
     fn check_rate(&self, queue: usize) {
         let Some((per_second, _)) = PLAN.queues[queue].policy.rate else { return };
         if world::has_met(&[Switch::WrongClocks, Switch::Freezes]) {
@@ -214,10 +232,10 @@ impl State {
         let last = self.attempts_of(message).last_token;
         require!(TokensRise, token > last, "{id} has token {token} after {last}");
 
-        let held =
-            Vec::from_iter(self.running.values().filter(|running| {
-                running.message.queue == message.queue && running.attempt.is_held()
-            }));
+        let held = self.running.values().filter(|running| running.attempt.is_held());
+        let held = Vec::from_iter(held.filter(|running| {
+            running.message.queue == message.queue && !is_deleted(running.message)
+        }));
         for Running { process, message: other, .. } in &held {
             require!(OneHolder, other.id != *id, "{process} still holds {id}");
             let shares_key = message.key.is_some() && other.key == message.key;
@@ -235,9 +253,7 @@ impl State {
 
     fn check_order(&self, index: usize) {
         let message = &PLAN.messages[index];
-        let has_returned = world::has_met(&[Switch::OperatorRetries])
-            || ledger::history(&message.id).discarded.is_some();
-        if message.key.is_none() || has_returned {
+        if message.key.is_none() || world::has_met(&[Switch::OperatorRetries]) {
             return;
         }
 

@@ -2,7 +2,7 @@
 
 mod shop;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ const ACTIONS: [Switch; 5] = [
 
 /// When the client has first tried to start each order.
 static PLACED_AT: Mutex<BTreeMap<u32, Duration>> = Mutex::new(BTreeMap::new());
+static ACCEPTED_AT: Mutex<BTreeMap<u32, Duration>> = Mutex::new(BTreeMap::new());
+static CANCELLED: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 
 /// Returns the services of the shop, and that of a coordinator.
 pub(crate) fn start() -> (Vec<Service>, Service) {
@@ -79,15 +81,19 @@ pub(crate) async fn finish() -> Result<(), Error> {
         let balances = [0, 1, 2].map(|step| shop::account(Step { order, step }).balance);
         let right = [i32::from(status.state == "done"); 3];
         let is_barred = (0..3).any(|step| shop::account(Step { order, step }).has_undo_row);
-        let is_excused = is_barred
-            && world::has_met(&[Switch::EngineGoesBack])
-            && !world::hunts(KnownFault::BarredStepSucceeds);
+        let is_known = is_barred && !world::hunts(KnownFault::BarredStepSucceeds);
+        // A saga cannot undo a step whose start the engine has lost.
+        let is_excused =
+            world::has_met(&[Switch::EngineGoesBack]) && (is_known || status.state == "undone");
         require!(
             BooksAddUp,
             balances == right || is_excused,
             "order-{order} is {}, with {balances:?}",
             status.state
         );
+
+        let is_cancelled = CANCELLED.lock().contains(&order);
+        require!(CancelUndoes, !is_cancelled || status.state == "undone", "order-{order} is done");
         check_deadline(order, &status);
     }
     Ok(())
@@ -141,6 +147,7 @@ async fn place_orders() {
         world::note("client", format_args!("places order-{order}"));
         PLACED_AT.lock().insert(order, world::now());
         insist("place an order", || place(&coordinator, order)).await;
+        ACCEPTED_AT.lock().insert(order, world::now());
     }
 }
 
@@ -157,6 +164,14 @@ async fn coordinate(program: Program) -> Result<(), Error> {
 
 fn check_deadline(order: u32, status: &Status) {
     let Some(time) = deadline(order) else { return };
+    let is_excused = world::has_met(&[Switch::WrongClocks]);
+
+    // Once the last step has started, the saga can be done after its time.
+    let latest = ACCEPTED_AT.lock().get(&order).map(|accepted| *accepted + time);
+    let charged = shop::account(Step { order, step: shop::CHARGE }).first_effect;
+    let is_late = status.state == "done" && latest.is_some() && charged > latest;
+    require!(DeadlineIsKept, !is_late || is_excused, "order-{order} goes on after {latest:?}");
+
     if !status.transaction.reason.as_ref().is_some_and(|reason| reason.contains("deadline")) {
         return;
     }
@@ -167,7 +182,6 @@ fn check_deadline(order: u32, status: &Status) {
     let undos =
         (0..STEP_NAMES.len()).filter_map(|step| shop::account(Step { order, step }).first_undo);
     let is_early = undos.min().is_some_and(|undo| undo < earliest);
-    let is_excused = world::has_met(&[Switch::WrongClocks]);
     require!(
         DeadlineIsKept,
         !is_early || is_excused,
@@ -190,6 +204,7 @@ async fn act(action: Switch, mut dice: Dice) -> Result<(), Error> {
         Switch::OperatorCancelsSagas => {
             if coordinator.cancel(&id).await.is_ok() {
                 note(&format!("cancels {id}"));
+                CANCELLED.lock().insert(order);
             }
         }
         Switch::OperatorSettles => {

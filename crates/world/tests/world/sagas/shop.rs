@@ -17,7 +17,7 @@ use crate::world::{self, has, require};
 
 /// How long a worker may keep a call that it has claimed before it starts it.
 const CLAIM_AHEAD_TIME: Duration = Duration::from_millis(1500);
-const CHARGE: usize = 1;
+pub(super) const CHARGE: usize = 1;
 
 static BOOKS: Mutex<BTreeMap<Step, Account>> = Mutex::new(BTreeMap::new());
 
@@ -45,6 +45,7 @@ impl Task for Undo {
 pub(super) struct Account {
     /// How often the step has taken effect, less how often that was undone.
     pub(super) balance: i32,
+    pub(super) first_effect: Option<Duration>,
     pub(super) first_undo: Option<Duration>,
     has_do_row: bool,
     pub(super) has_undo_row: bool,
@@ -83,6 +84,7 @@ pub(super) async fn apply(step: Step, process: Arc<str>, attempt: Attempt) -> Re
     sleep(dice.millis(0, 400)).await;
     if dice.percent(20) && has(Switch::Refusals) {
         world::meet(Switch::Refusals);
+        world::note(&process, format_args!("refuses {step:?}"));
         return Err(Failure::reject("it is not available"));
     }
 
@@ -98,6 +100,10 @@ pub(super) async fn apply(step: Step, process: Arc<str>, attempt: Attempt) -> Re
 
 pub(super) async fn undo(Undo(step): Undo, process: Arc<str>, _: Attempt) -> Result<(), Failure> {
     let starts = start(step, Operation::Undo, &process);
+    let mut later = (step.step + 1..STEP_NAMES.len()).map(|number| Step { step: number, ..step });
+    let standing = later.find(|later| !account(*later).has_undo_row && account(*later).balance > 0);
+    require!(UndoOrder, standing.is_none(), "{step:?} is undone before {standing:?}");
+
     sleep(world::dice(&format!("undo of {step:?}")).millis(0, 400)).await;
     with_account(step, Account::undo);
     fail_after_work(step, Operation::Undo, starts)
@@ -138,6 +144,7 @@ fn fail_after_work(step: Step, operation: Operation, starts: u32) -> Result<(), 
     }
 
     world::meet(mishap);
+    world::note("shop", format_args!("fails after the work of {operation:?} {step:?}"));
     if mishap == Switch::PanickingSteps {
         world::panic_in_handler();
     }
@@ -150,6 +157,7 @@ fn with_account<T>(step: Step, change: impl FnOnce(&mut Account) -> T) -> T {
 
 impl Account {
     fn apply(&mut self) {
+        self.first_effect.get_or_insert_with(world::now);
         self.balance += i32::from(!self.has_do_row);
         self.has_do_row = true;
     }
