@@ -12,6 +12,7 @@ use althing::schedule::{Cron, Missed};
 use althing::tasks::Task;
 use althing::work::{Attempt, Ending, Failure, Worker, roster};
 use althing::{Althing, Error, ErrorKind};
+use futures_util::{TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep, timeout};
@@ -246,5 +247,48 @@ async fn a_function_takes_a_connection_in_each_form_that_releases_took() -> Resu
     for listing in [&*shared].map(list) {
         assert!(listing.await?.is_empty());
     }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_that_expires_while_it_waits_for_a_slot_does_not_start() -> Result<(), Error> {
+    let althing = Althing::in_memory();
+    let queues = ["codes", "links"].map(|name| althing.queue(name));
+    for queue in &queues {
+        queue.send(Message::new("").expires_in(Duration::from_millis(10))).await?;
+    }
+
+    // Both sources claim for the one slot.
+    let worker = Worker::new(1);
+    let consume = async |queue: &althing::Queue| {
+        let consuming = worker.consume(queue.consumer().start().await?).until_idle(MINUTE);
+        consuming
+            .run(async |_| {
+                sleep(Duration::from_millis(20)).await;
+                Ok(())
+            })
+            .await?;
+        queue.counts().await
+    };
+    let (codes, links) = tokio::try_join!(consume(&queues[0]), consume(&queues[1]))?;
+    assert_eq!((codes.done + links.done, codes.dead + links.dead), (1, 1));
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn results_fail_if_a_later_input_is_stored_before_an_earlier_one() -> Result<(), Error> {
+    let althing = Althing::in_memory();
+    let job = althing.jobs::<u64, u64>("squares");
+    job.submit(stream::iter([7, 8])).await?;
+
+    let id = job.status().await?.expect("the job exists").id;
+    let queue = althing.queue(&format!("job.squares.{id:08x}.0"));
+    queue.cancel("0").await?;
+    queue.send(Message::new("7").id("0")).await?;
+    job.worker().run(async |task| Ok(task.input)).await?;
+
+    let results = job.results_in_order().try_collect::<Vec<_>>().await;
+    let error = results.expect_err("the second result comes first");
+    assert!(error.message().contains("out of order"), "{error}");
     Ok(())
 }
