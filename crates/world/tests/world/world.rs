@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use althing::Althing;
+use althing::{Althing, Error};
 use althing_engine_api::sync::Mutex;
 use althing_spawn::simulation;
 use serde::{Deserialize, Serialize};
@@ -189,6 +189,11 @@ where
             action(dice(&format!("{switch:?} {round}"))).await;
         }
     });
+}
+
+/// The operator's connection has no faults, but a failover can lose a whole queue.
+pub(crate) fn expect_no_fault(result: Result<(), Error>) {
+    assert!(result.is_ok() || has_met(&[Switch::EngineGoesBack]), "the operator meets {result:?}");
 }
 
 /// Returns how long a fault lasts.

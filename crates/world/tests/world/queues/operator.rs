@@ -25,7 +25,7 @@ pub(super) fn start() {
     for action in ACTIONS {
         world::now_and_then(action, move |mut dice| async move {
             let plan = dice.pick(&PLAN.queues);
-            act(action, plan, dice).await.expect("the operator meets no fault");
+            world::expect_no_fault(act(action, plan, dice).await);
         });
     }
 }

@@ -40,7 +40,7 @@ pub(crate) fn start() -> (Vec<Service>, Service) {
     tokio::spawn(place_orders());
     for action in ACTIONS {
         world::now_and_then(action, move |dice| async move {
-            act(action, dice).await.expect("the operator meets no fault");
+            world::expect_no_fault(act(action, dice).await);
         });
     }
 
