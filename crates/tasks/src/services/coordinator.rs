@@ -21,7 +21,6 @@ use super::{
     Operation, Plan, Reservation, Saga, SentStarts, Status, check_id, id_in_use_error,
     unknown_transaction_error,
 };
-use crate::tasks::Tasks;
 use crate::tasks::step::new_turn_id;
 
 /// How long cancelling waits for a saga that this client has sent through an outbox.
@@ -108,7 +107,7 @@ impl Coordinator {
         id: &str,
         plan: Plan,
     ) -> Result<(), Error> {
-        let starts = Tasks::new(&self.0.client, super::STARTS_QUEUE);
+        let starts = crate::tasks::Tasks::new(&self.0.client, super::STARTS_QUEUE);
         starts.send_within(transaction, self.0.sent.add(id, plan)?).await
     }
 

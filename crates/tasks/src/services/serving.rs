@@ -20,7 +20,6 @@ use super::record::Record;
 use super::store::OPEN_PREFIX;
 use super::sweep::{Sweep, log_if_new};
 use super::{Coordinator, Repair, STARTS_QUEUE, metrics, turn};
-use crate::tasks::Tasks;
 use crate::tasks::step::TURNS_QUEUE;
 
 /// How long the transactions of a crashed coordinator wait.
@@ -164,7 +163,7 @@ impl CoordinatorRunner<'_> {
 
         let running = self.worker.consume(consumer).run(start);
         #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-        let running = Tasks::new(self.client(), STARTS_QUEUE).relay_during(running);
+        let running = crate::tasks::Tasks::new(self.client(), STARTS_QUEUE).relay_during(running);
         running.await
     }
 
