@@ -12,11 +12,13 @@ fn main() -> ExitCode {
     if let Some(code) = queue::run_if_child().or_else(orders::run_if_child) {
         return code;
     }
-    let with_all_jobs = [Setup::new("sqlite", "", servers::sqlite).equal_to_model()];
-    let further = [
-        Setup::new("memory", "", || Some(Deployment::local("mem:"))),
+    let with_all_jobs = [
+        Setup::new("sqlite", "", servers::sqlite).equal_to_model(),
         Setup::new("postgres", "postgres", servers::postgres).equal_to_model(),
         Setup::new("redis", "redis", servers::redis).equal_to_model(),
+    ];
+    let further = [
+        Setup::new("memory", "", || Some(Deployment::local("mem:"))),
         Setup::new("mariadb", "mariadb", servers::mysql).equal_to_model(),
         Setup::new("etcd", "etcd", servers::etcd).equal_to_model(),
         Setup::new("althing", "soak", || Some(servers::althing("raft"))).equal_to_model(),

@@ -69,6 +69,7 @@ const CASES: &[Case] = cases! {
     model:
         random_calls_equal_the_model;
     handlers:
+        a_queue_of_lower_priority_waits_for_the_higher_one
         a_limit_of_running_messages_holds_across_consumers
         a_stored_policy_replaces_the_settings_of_consumers
         an_idle_consumer_is_woken_without_polling;
@@ -98,7 +99,6 @@ const MODEL_CASES: &[Case] = cases! {
     handlers:
         a_time_limit_frees_the_key_of_a_hung_handler
         a_graceful_stop_finishes_what_runs_and_costs_no_attempt
-        a_queue_of_lower_priority_waits_for_the_higher_one
         an_expired_message_is_dead_and_frees_its_key
         a_rate_holds_across_consumers;
     operating:
