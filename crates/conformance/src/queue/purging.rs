@@ -122,11 +122,15 @@ pub(super) async fn the_dead_are_limited_in_number_and_age(context: Context) {
         does_not_apply("the engine refuses the feature");
     }
     let doomed = |id: u32| Message::new("").id(id.to_string());
-    send(&queue, (0..230).map(doomed).chain(["alive".into()])).await;
     let consumer = start(queue.consumer()).await;
-    for _ in 0..230 {
-        receive(&consumer).await.reject("bad").detach();
+    // A slow consumer gives back what it has claimed ahead, which changes the order in a batch.
+    for ids in [0..228, 228..229, 229..230] {
+        send(&queue, ids.clone().map(doomed)).await;
+        for _ in ids {
+            receive(&consumer).await.reject("bad").detach();
+        }
     }
+    send(&queue, ["alive"]).await;
     receive(&consumer).await.retry_after(HOUR, "later").await.expect("it is held");
     let counts = |dead, purged| Counts { dead, purged, delayed: 1, ..Counts::default() };
     context.expect_counts(&queue, counts(230, 0)).await;
