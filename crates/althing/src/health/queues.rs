@@ -156,9 +156,7 @@ impl<'a> SampledGroup<'a> {
         let (status, counts) = tokio::try_join!(queue.status(), queue.counts())?;
         let guarantees = queue.guarantees().await?;
 
-        let serves = |worker: &&Entry| {
-            worker.sources.iter().flat_map(|source| source.groups()).any(|worker| worker == *name)
-        };
+        let serves = |worker: &&Entry| worker.serves(name);
         Ok(Self {
             name,
             status,

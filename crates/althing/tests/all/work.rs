@@ -205,6 +205,25 @@ async fn a_worker_that_waits_for_its_job_can_be_drained() -> Result<(), Error> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_timed_pause_names_an_older_worker_of_its_group() -> Result<(), Error> {
+    let althing = Althing::in_memory();
+    for name in ["mail", "api"] {
+        let consuming = Worker::new(1).consume(althing.queue(name).consumer().start().await?);
+        tokio::spawn(consuming.run(async |_| Ok(())));
+    }
+    // What a worker of 0.2.0 publishes.
+    let older = r#"{"machine":"web1","pid":7,"sources":[{"kind":"queue","name":"mail"}]}"#;
+    let _membership = althing.group("althing/workers").join(older).await?;
+    sleep(MINUTE).await;
+
+    althing.queue("api").pause_for(MINUTE).await?;
+    let error = althing.queue("mail").pause_for(MINUTE).await.expect_err("a worker goes on");
+    assert!(error.message().contains("web1:7"), "{error}");
+    assert!(althing.queue("mail").status().await?.is_paused());
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_drain_reaches_a_worker_that_was_suspended_beyond_its_lease() -> Result<(), Error> {
     let althing = Althing::in_memory();
     let consuming = Worker::new(1).consume(althing.queue("mail").consumer().start().await?);

@@ -55,7 +55,7 @@ use self::ids::GeneratedId;
 /// [`GroupName::DEFAULT`] unless [`Queue::group`] chose another.
 #[derive(Clone, Debug)]
 pub struct Queue {
-    client: Client,
+    pub(crate) client: Client,
     /// An invalid name is reported on first use.
     name: Result<GroupName, Error>,
 }

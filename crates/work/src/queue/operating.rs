@@ -159,19 +159,14 @@ impl Queue {
         self.set_paused(true).await
     }
 
-    /// Like [`Queue::pause`], and ends by itself after `time`. An earlier such pause that lasts
-    /// longer stays.
-    ///
-    /// # Errors
-    /// The time is zero, or over 366 days. See also [`Queue::pause`].
-    #[compile_once]
-    pub async fn pause_for(&self, time: Duration) -> Result<(), Error> {
+    /// See [`Queue::pause_for`], which also asks the list of workers.
+    pub(crate) async fn store_pause_for(&self, time: Duration) -> Result<&GroupName, Error> {
         if !(Duration::from_millis(1)..=Message::DELAY_MAX).contains(&time) {
             return Err(Error::new(ErrorKind::Input, "a pause must last from 1 ms to 366 days"));
         }
         let (queues, name) = self.open_requiring(Feature::Control).await?;
         if queues.pause_for(name, time).await? {
-            Ok(())
+            Ok(name)
         } else {
             Err(self.not_found_error(name).await)
         }

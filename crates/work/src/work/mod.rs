@@ -8,6 +8,7 @@ mod failure;
 mod interrupt;
 mod metrics;
 mod outcomes;
+mod pausing;
 pub mod roster;
 mod run;
 mod slots;

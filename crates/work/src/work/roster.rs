@@ -74,6 +74,8 @@ pub struct Entry {
     pub is_draining: bool,
     /// What it works for.
     pub sources: Vec<Source>,
+    /// Its version of Althing. Workers before 0.3.0 state none.
+    pub version: Option<String>,
     #[serde(skip)]
     request_key: String,
     #[serde(skip)]
@@ -174,6 +176,11 @@ impl Entry {
     /// Returns `MACHINE:PID`.
     pub fn name(&self) -> String {
         format!("{}:{}", self.machine, self.pid)
+    }
+
+    /// Returns whether it takes messages from this group.
+    pub fn serves(&self, group: &GroupName) -> bool {
+        self.sources.iter().flat_map(Source::groups).any(|served| served == *group)
     }
 
     /// Returns whether it works for jobs, or waits for one.
@@ -393,6 +400,7 @@ impl Membership {
             slots: slots.count,
             is_draining: slots.is_draining(),
             sources: sources.collect(),
+            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             ..Entry::default()
         });
 
