@@ -50,6 +50,10 @@ impl MessageRoutines for Procedures {
         self.version
     }
 
+    fn indexes_all_retries(&self) -> bool {
+        false
+    }
+
     async fn call(&self, request: Request) -> Result<Vec<Row>, Error> {
         let Some(request) = request.for_version(self.version) else { return Ok(Vec::new()) };
         let retries = retries_count_as_attempts(&request).filter(|_| self.version >= 4);

@@ -53,6 +53,11 @@ pub(crate) trait MessageRoutines: fmt::Debug + Send + Sync + 'static {
         LATEST_VERSION
     }
 
+    /// Returns whether its index of the retries also has those that older consumers have stored.
+    fn indexes_all_retries(&self) -> bool {
+        true
+    }
+
     /// See [`MessageQueues::send_bytes_max`].
     fn send_bytes_max(&self) -> usize {
         BATCH_BYTES_MAX
@@ -218,7 +223,8 @@ impl MessageQueues for Queues {
     }
 
     async fn purge_replaced(&self, queue: &str, sent: &[&Message]) -> Result<u64, Error> {
-        let ids = sent.iter().filter_map(|it| Some((it.id.clone()?, it.delay_slack()))).collect();
+        let ids =
+            sent.iter().filter_map(|new| Some((new.id.clone()?, new.delay_slack()))).collect();
         let rows = self.routines.call(Request::Replace { queue: queue.to_owned(), ids }).await?;
         self.wakeups.announce(queue).await;
         first_count(&rows)
@@ -354,6 +360,10 @@ impl MessageQueues for Queues {
 
     async fn hasten_retries(&self, group: &GroupName) -> Result<u64, Error> {
         self.require_version(4)?;
+        if !self.routines.indexes_all_retries() {
+            return Err(Error::new(ErrorKind::Unsupported, "it cannot list all retries"));
+        }
+
         let mut claimed_before = 0;
         let mut total = 0;
         loop {

@@ -203,4 +203,10 @@ async fn serves_a_limited_user(
 
     assert_eq!(owner.queue("before").counts().await.expect("the owner migrates").delayed, 1);
     assert_eq!(postpone_one("after").await, (0, true));
+
+    // An older routine has stored this retry, and many messages are due before it.
+    let before = owner.queue("before");
+    let scheduled = Message::new("scheduled").delay(Duration::from_mins(30));
+    before.send_all(vec![scheduled; 1100]).await.expect("they are stored");
+    assert_eq!(before.hasten_retries().await.expect("a reply"), 1);
 }

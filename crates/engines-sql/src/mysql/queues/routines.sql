@@ -963,40 +963,30 @@ BEGIN
 END
 $$
 
--- Finds delayed messages that were last claimed before a time, and have had this many attempts. A
--- token is the time of its claim. Older consumers do not index their retries, so it also visits
--- the first delayed messages.
-CREATE PROCEDURE {prefix}_queue_returned(
-  of_group BIGINT, claimed_before BIGINT, attempts_min BIGINT, wanted BIGINT, OUT positions JSON
-) SQL SECURITY INVOKER
-BEGIN
-  DECLARE moment DATETIME(6) DEFAULT UTC_TIMESTAMP(6);
-  SET SESSION group_concat_max_len = 1048576;
-  SELECT JSON_ARRAYAGG(position) INTO positions FROM (
-    (SELECT m.position FROM {prefix}_queue_backoffs b FORCE INDEX (PRIMARY)
-       STRAIGHT_JOIN {prefix}_queue_messages m FORCE INDEX (PRIMARY)
-         ON m.group_id = of_group AND m.position = b.position
-      WHERE b.group_id = of_group AND b.due > moment AND m.due = b.due AND m.state = 'waiting'
-        AND m.token < claimed_before AND m.attempts >= attempts_min LIMIT wanted)
-    UNION
-    SELECT position
-      FROM (SELECT position, token, attempts FROM {prefix}_queue_messages FORCE INDEX (by_due)
-             WHERE group_id = of_group AND state = 'waiting' AND due > moment
-             ORDER BY due, position LIMIT {rows_max}) later
-     WHERE token > 0 AND token < claimed_before AND attempts >= attempts_min
-    LIMIT wanted) returned;
-END
-$$
-
--- Lists delayed messages that have had an attempt, as {prefix}_queue_peek does.
+-- Lists delayed messages that have had an attempt, as {prefix}_queue_peek does. Older consumers do
+-- not index their retries, so it also visits the first delayed messages.
 CREATE PROCEDURE {prefix}_queue_retries_4(
   of_queue VARBINARY(80), of_name VARBINARY(80), unused BIGINT, wanted BIGINT
 ) SQL SECURITY INVOKER
 BEGIN
+  DECLARE moment DATETIME(6) DEFAULT UTC_TIMESTAMP(6);
   DECLARE of_group BIGINT;
   DECLARE picked JSON;
   SELECT id INTO of_group FROM {prefix}_queue_groups WHERE queue = of_queue AND name = of_name;
-  CALL {prefix}_queue_returned(of_group, 1 << 62, 1, wanted, picked);
+  SET SESSION group_concat_max_len = 1048576;
+  SELECT JSON_ARRAYAGG(position) INTO picked FROM (
+    (SELECT m.position FROM {prefix}_queue_backoffs b FORCE INDEX (PRIMARY)
+       STRAIGHT_JOIN {prefix}_queue_messages m FORCE INDEX (PRIMARY)
+         ON m.group_id = of_group AND m.position = b.position
+      WHERE b.group_id = of_group AND b.due > moment AND m.due = b.due AND m.state = 'waiting'
+        AND m.attempts > 0 LIMIT wanted)
+    UNION
+    SELECT position
+      FROM (SELECT position, attempts FROM {prefix}_queue_messages FORCE INDEX (by_due)
+             WHERE group_id = of_group AND state = 'waiting' AND due > moment
+             ORDER BY due, position LIMIT {rows_max}) later
+     WHERE attempts > 0
+    LIMIT wanted) returned;
   SELECT m.position, TIMESTAMPDIFF(MICROSECOND, '1970-01-01', m.due), m.attempts, m.id, m.order_key,
          m.headers, m.body, m.reason, 0 FROM (
     SELECT m.position, SUM(m.size) OVER (ORDER BY m.position) AS total
@@ -1006,37 +996,6 @@ BEGIN
     STRAIGHT_JOIN {prefix}_queue_messages m FORCE INDEX (PRIMARY)
       ON m.group_id = of_group AND m.position = measured.position
    WHERE total <= {bytes_max} AND m.state = 'waiting';
-END
-$$
-
--- Makes some retries ready that were last claimed before a time, which is the present if it is 0.
--- Returns their number and that time.
-CREATE PROCEDURE {prefix}_queue_hasten_retries(
-  of_queue VARBINARY(80), of_name VARBINARY(80), claimed_before BIGINT
-) SQL SECURITY INVOKER
-BEGIN
-  DECLARE moment DATETIME(6) DEFAULT UTC_TIMESTAMP(6);
-  DECLARE of_group, total BIGINT;
-  DECLARE picked JSON;
-  DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END;
-  IF claimed_before = 0 THEN
-    SET claimed_before = TIMESTAMPDIFF(MICROSECOND, '1970-01-01', moment);
-  END IF;
-  CALL {prefix}_queue_lock(of_queue, of_name, of_group);
-  CALL {prefix}_queue_returned(of_group, claimed_before, 0, {rows_max}, picked);
-  DELETE b FROM JSON_TABLE(picked, '$[*]' COLUMNS (position BIGINT PATH '$')) j
-    STRAIGHT_JOIN {prefix}_queue_messages m FORCE INDEX (PRIMARY)
-      ON m.group_id = of_group AND m.position = j.position
-    STRAIGHT_JOIN {prefix}_queue_backoffs b FORCE INDEX (PRIMARY)
-      ON b.group_id = of_group AND b.due = m.due AND b.position = m.position;
-  UPDATE JSON_TABLE(picked, '$[*]' COLUMNS (position BIGINT PATH '$')) j
-    STRAIGHT_JOIN {prefix}_queue_messages m FORCE INDEX (PRIMARY)
-      ON m.group_id = of_group AND m.position = j.position
-     SET m.due = moment, m.ready_at = moment
-   WHERE m.state = 'waiting';
-  SET total = ROW_COUNT();
-  COMMIT;
-  SELECT total, claimed_before;
 END
 $$
 
