@@ -33,7 +33,7 @@ impl Site {
         sleep(Duration::from_millis(10)).await;
         let line = |command: &&str| {
             let program = command.split(' ').next().unwrap_or_default();
-            let name = format!("shop.{}", command.replace(' ', ""));
+            let name = format!("shop.{}", command.replace([' ', '\''], ""));
             Line::new(&name, &each_minute(), (program, command), "")
         };
         let lines = commands.iter().map(line).collect();
@@ -60,7 +60,8 @@ impl Site {
     async fn next_minute(&self) -> String {
         sleep(MINUTE).await;
         let ticks = std::mem::take(&mut *self.ticks.lock().expect("no holder panics"));
-        let mut programs = Vec::from_iter(ticks.iter().filter_map(|it| it.0.split(' ').next()));
+        let mut programs =
+            Vec::from_iter(ticks.iter().filter_map(|(command, ..)| command.split(' ').next()));
         programs.sort_unstable();
         programs.join(" ")
     }
@@ -106,6 +107,17 @@ async fn only_the_command_of_the_newest_process_runs() {
     }
     let listed = site.althing.list_schedules().await.expect("they are listed");
     assert_eq!((&*listed[0].name, listed[0].processes), ("shop.backup", 4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_space_between_quotes_makes_another_command() {
+    let site = Site::new().await;
+    let _old = site.deploy(&["backup 'a b'"]).await;
+    let _new = site.deploy(&["backup 'a  b'"]).await;
+    sleep(5 * MINUTE).await;
+
+    let ticks = site.ticks.lock().expect("no holder panics");
+    assert_eq!(Vec::from_iter(ticks.iter().map(|(command, _)| *command)), ["backup 'a  b'"; 5]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -23,8 +23,12 @@ pub struct Line {
     program: String,
     /// For people to read.
     pub(super) command: String,
+    /// It ignores how far apart the words are.
     command_hash: u32,
     variables_hash: u32,
+    /// That of the exact command and its variables. Only a process's own lines have it.
+    #[serde(skip)]
+    version: u64,
 }
 
 impl Line {
@@ -40,6 +44,7 @@ impl Line {
             command: shown[..shown.floor_char_boundary(COMMAND_BYTES_MAX)].to_owned(),
             command_hash: hash(&words) as u32,
             variables_hash: hash(variables) as u32,
+            version: hash(&format!("{variables}\0{command}")),
         }
     }
 
@@ -50,7 +55,7 @@ impl Line {
     }
 
     pub(in crate::schedule) fn version(&self) -> String {
-        format!("{:08x}{:08x}", self.command_hash, self.variables_hash)
+        format!("{:016x}", self.version)
     }
 
     pub(super) fn has_text_of(&self, other: &Self) -> bool {
@@ -88,11 +93,13 @@ pub(super) fn resolve<'a>(
         let known = same_program.or_else(|| retired.iter().find(|known| known.has_text_of(line)));
         if line.is_named { Some(line.name.clone()) } else { known.map(|known| known.name.clone()) }
     };
-    let mut names =
-        Vec::from_iter(lines.iter().zip(&predecessors).map(|(line, it)| kept_name(line, *it)));
+    let mut names = Vec::from_iter(
+        lines.iter().zip(&predecessors).map(|(line, earlier)| kept_name(line, *earlier)),
+    );
 
-    let mut taken =
-        BTreeSet::from_iter(lines.iter().filter(|it| it.is_named).map(|it| it.name.clone()));
+    let mut taken = BTreeSet::from_iter(
+        lines.iter().filter(|line| line.is_named).map(|line| line.name.clone()),
+    );
     for (name, _) in names.iter_mut().zip(lines).filter(|(_, line)| !line.is_named) {
         name.take_if(|name| !taken.insert(name.clone()));
     }
