@@ -68,7 +68,7 @@ impl Group {
         Ok(Self {
             name,
             counts,
-            is_paused: status.control.is_paused || status.paused_for.is_some(),
+            is_paused: status.is_paused(),
             has_totals,
             can_pause,
             can_peek,

@@ -21,6 +21,11 @@ impl Status {
     pub const fn new(control: Control) -> Self {
         Self { control, paused_for: None, totals: None }
     }
+
+    /// Returns whether a pause of either kind holds the consumers back.
+    pub const fn is_paused(&self) -> bool {
+        self.control.is_paused || self.paused_for.is_some()
+    }
 }
 
 /// Counts that only rise. The last three are parts of [`Counts::purged`](super::Counts::purged).

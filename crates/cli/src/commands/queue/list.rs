@@ -73,7 +73,7 @@ pub(super) async fn run(
                 output::warn(&format!("{}; `althing queue create` mends it", error.message()));
                 continue;
             }
-            status => status.map(|it| it.control.is_paused || it.paused_for.is_some())?,
+            status => status?.is_paused(),
         };
         let counts = group.counts().await?;
         rows.push((fields(&name, &counts, guarantees.supports(Feature::Totals)), is_paused));
@@ -86,9 +86,9 @@ pub(super) async fn show(global: &GlobalArguments, target: &Target) -> Result<()
     let name = GroupName::new(&target.queue, &target.group)?;
     let has_totals = group.guarantees().await?.supports(Feature::Totals);
     let row = fields(&name, &group.counts().await?, has_totals);
-    let Status { control, paused_for, totals, .. } = group.status().await?;
+    let status @ Status { control, paused_for, totals, .. } = group.status().await?;
     let mut item: Value = COLUMNS.into_iter().zip(row).collect();
-    item["paused"] = json!(control.is_paused || paused_for.is_some());
+    item["paused"] = json!(status.is_paused());
     item["policy"] = json!(Some(describe(control.policy)).filter(|text| !text.is_empty()));
     let rest_of_pause = paused_for.filter(|_| !control.is_paused);
     item["paused_for_seconds"] = json!(rest_of_pause.map(|rest| rest.as_secs() + 1));
