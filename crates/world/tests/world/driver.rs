@@ -21,7 +21,11 @@ use crate::network::{self, Connection, Request};
 use crate::{ledger, world};
 
 pub(crate) fn connect(process: &str) -> Althing {
-    let connection = Arc::new(Connection::new(process));
+    connect_through(Connection::new(process))
+}
+
+pub(crate) fn connect_through(connection: Connection) -> Althing {
+    let connection = Arc::new(connection);
     Althing::with_engine(Arc::new(Remote { server: world::engine().engine().clone(), connection }))
 }
 

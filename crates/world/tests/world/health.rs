@@ -18,8 +18,8 @@ use crate::{jobs, machines, sagas};
 const THRESHOLD: Duration = Duration::from_secs(10);
 /// It outlasts the threshold, and the leases of dead processes.
 const STALL_TIME: Duration = Duration::from_secs(16);
-/// How much longer than the recovery a report can show the last error of a worker.
-const ERROR_LAG: Duration = Duration::from_secs(3);
+/// How long the report shows the last error of a worker, by that worker's clock.
+const ERROR_AGE_MAX: Duration = Duration::from_secs(12);
 const STALLED_QUEUE: &str = "invoices";
 
 pub(crate) async fn check() -> Result<(), Error> {
@@ -30,12 +30,9 @@ pub(crate) async fn check() -> Result<(), Error> {
     while !world::is_calm() {
         sleep(RECOVERY_TIME / 10).await;
     }
-    if world::has_had_faults() {
-        sleep(ERROR_LAG).await;
-    }
     world::meet(Switch::Health);
-    for finding in lasting_findings(&health).await {
-        require!(HealthIsQuiet, is_true(&finding).await?, "it reports {finding:?}");
+    for finding in findings(&health).await {
+        require!(HealthIsQuiet, is_true(&finding, &health).await?, "it reports {finding:?}");
     }
 
     let stalled = stall().await?;
@@ -54,16 +51,14 @@ pub(crate) async fn check() -> Result<(), Error> {
     Ok(())
 }
 
-/// The last error of a dead worker looks current for as long as its clock was ahead.
-async fn lasting_findings(health: &Health) -> Vec<Finding> {
-    let first = findings(health).await;
-    let has_errors = first.iter().any(|finding| finding.problem == Problem::WorkerErrors);
-    if !has_errors || !world::has_met(&[Switch::WrongClocks]) {
-        return first;
-    }
+/// Returns whether the errors of workers are those of the faults, and leave the report in time.
+async fn do_errors_end(health: &Health) -> bool {
+    let Some(end) = world::end_of_faults() else { return false };
+    let is_clock_wrong = world::has_met(&[Switch::WrongClocks]);
+    let clock_error = if is_clock_wrong { machines::CLOCK_ERROR_MAX } else { Duration::ZERO };
 
-    sleep(RECOVERY_TIME).await;
-    findings(health).await
+    world::sleep_until(end + ERROR_AGE_MAX + clock_error).await;
+    findings(health).await.iter().all(|finding| finding.problem != Problem::WorkerErrors)
 }
 
 async fn findings(health: &Health) -> Vec<Finding> {
@@ -76,15 +71,12 @@ async fn findings(health: &Health) -> Vec<Finding> {
 }
 
 /// Returns whether the finding needs a person.
-async fn is_true(finding: &Finding) -> Result<bool, Error> {
+async fn is_true(finding: &Finding, health: &Health) -> Result<bool, Error> {
     Ok(match finding.problem {
         Problem::DeadMessages => world::engine().queue(&finding.name).counts().await?.dead > 0,
         Problem::FailuresDeleted => world::has_met(&[Switch::DeadLimits]),
-        // The ledger does not see the messages that expire in an operator's consumer.
-        Problem::Expiring => {
-            world::has_met(&[Switch::Expiry])
-                || has(Switch::Expiry) && has(Switch::OperatorReceives)
-        }
+        Problem::Expiring => world::has_met(&[Switch::Expiry]),
+        Problem::WorkerErrors => do_errors_end(health).await,
         Problem::JobFailed => jobs::has_failed_tasks().await?,
         Problem::MissingResults => world::has_met(&[Switch::EngineGoesBack]),
         // The processes never stop to take turns at the lock.

@@ -16,6 +16,7 @@ use crate::{driver, network, world};
 
 /// How long a supervisor waits before it starts a service again that has ended.
 pub(crate) const RESTART_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const CLOCK_ERROR_MAX: Duration = Duration::from_secs(6);
 const GRACE: Duration = Duration::from_secs(1);
 const FAULTS: [Switch; 5] =
     [Switch::Deaths, Switch::Stops, Switch::Freezes, Switch::CutOffs, Switch::WrongClocks];
@@ -167,7 +168,8 @@ async fn strike(machine: &Machine, fault: Switch, mut dice: Dice) {
             network::cut_off(&name, length).await;
         }
         _ => {
-            let error_ms = i64::from(dice.between(0, 12_000)) - 6000;
+            let most_ms = CLOCK_ERROR_MAX.as_millis() as u32;
+            let error_ms = i64::from(dice.between(0, 2 * most_ms)) - i64::from(most_ms);
             note(format!("has a clock that is {error_ms} ms ahead, for {length:?}"));
             process.set_clock_error(error_ms);
             sleep(length).await;

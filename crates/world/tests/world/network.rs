@@ -99,6 +99,8 @@ pub(crate) struct Connection {
     fault_percent: u32,
     /// A network drops packets, or refuses them.
     hangs_when_cut_off: bool,
+    /// The connection of an operator, which no fault strikes.
+    is_direct: bool,
 }
 
 impl Connection {
@@ -113,10 +115,18 @@ impl Connection {
             faults,
             fault_percent,
             hangs_when_cut_off,
+            is_direct: false,
         }
     }
 
+    pub(crate) fn direct() -> Self {
+        Self { is_direct: true, ..Self::new("operator") }
+    }
+
     pub(crate) async fn send<T: Send + 'static>(&self, request: Request<T>) -> Result<T, Error> {
+        if self.is_direct {
+            return (request.execute)().await;
+        }
         self.travel(request.name).await?;
         if request.needs_room && CONDITION.borrow().is_full {
             return Err(Error::new(ErrorKind::Server, "the disk is full").with_full(true));

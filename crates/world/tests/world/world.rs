@@ -138,7 +138,11 @@ pub(crate) fn has_had_faults() -> bool {
 
 /// Returns whether no fault can excuse anything now.
 pub(crate) fn is_calm() -> bool {
-    world().faults.lock().iter().all(|(.., end)| now() > *end + RECOVERY_TIME)
+    end_of_faults().is_none_or(|end| now() > end + RECOVERY_TIME)
+}
+
+pub(crate) fn end_of_faults() -> Option<Duration> {
+    world().faults.lock().iter().map(|(.., end)| *end).max()
 }
 
 /// Counts a request to the engine, and returns the numbers of requests and of pieces of work.

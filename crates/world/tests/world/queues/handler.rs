@@ -67,6 +67,11 @@ pub(super) fn add_worker(process: &Arc<str>) {
     workers.insert(process.clone());
 }
 
+pub(super) fn is_any_running() -> bool {
+    let State { workers, running, .. } = &*STATE.lock();
+    running.values().any(|running| workers.contains(&running.process))
+}
+
 pub(super) fn has_free_slot() -> bool {
     let State { workers, running, .. } = &*STATE.lock();
     let slots_of = |running: &Running| {

@@ -4,7 +4,7 @@ mod handler;
 mod operator;
 mod plan;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use althing::Error;
 use althing::queue::engine::EXPIRED_REASON;
 use althing::queue::{Consumer, Found, Queue, Stage};
 use althing_engine_api::sync::Mutex;
+use futures_util::TryFutureExt as _;
 use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
@@ -31,8 +32,13 @@ const TURN_TIME_MAX: Duration = Duration::from_secs(2);
 /// When each message was first sent, by its index.
 static SENT_AT: Mutex<Vec<Duration>> = Mutex::new(Vec::new());
 static ACCEPTED_COUNT: Mutex<usize> = Mutex::new(0);
-/// The messages that an operator may have deleted or completed.
-static TAKEN_BY_OPERATOR: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+/// The messages whose send has failed for the client, which has then repeated it.
+static SENT_AGAIN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+/// The messages that an operator may have deleted.
+static DELETED_BY_OPERATOR: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+static RECEIVED_BY_OPERATOR: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+/// The lowest limit that a queue has had, once an operator has changed it.
+static LOWEST_ATTEMPTS: Mutex<BTreeMap<&str, u32>> = Mutex::new(BTreeMap::new());
 
 pub(crate) fn start() -> Vec<Service> {
     tokio::spawn(send_all());
@@ -86,7 +92,9 @@ async fn send_all() {
 
         world::note("client", format_args!("sends {} like {:?}", batch.len(), batch[0]));
         SENT_AT.lock().resize(first, world::now());
-        insist("send", || queue.send_all(messages.clone())).await;
+        let ids = || batch.iter().map(|message| message.id.clone());
+        let note_repeat = |_: &Error| SENT_AGAIN.lock().extend(ids());
+        insist("send", || queue.send_all(messages.clone()).inspect_err(note_repeat)).await;
         *ACCEPTED_COUNT.lock() = first;
     }
 }
@@ -140,8 +148,7 @@ async fn first_startable(plan: &QueuePlan) -> Result<Option<String>, Error> {
     if !queue.exists().await? {
         return Ok(None);
     }
-    let status = queue.status().await?;
-    if status.control.is_paused || status.paused_for.is_some() {
+    if queue.status().await?.is_paused() {
         return Ok(None);
     }
 
@@ -149,13 +156,15 @@ async fn first_startable(plan: &QueuePlan) -> Result<Option<String>, Error> {
     let Some(first) = ready.into_iter().find(|peeked| !peeked.is_blocked) else { return Ok(None) };
 
     // Beyond a lowered limit, which workers apply and drop late, it waits until it can run alone.
-    if first.attempts > 0 && world::has_met(&[Switch::OperatorSetsPolicy]) {
+    let lowest_limit = LOWEST_ATTEMPTS.lock().get(plan.name).copied();
+    if lowest_limit.is_some_and(|limit| first.attempts >= limit) && handler::is_any_running() {
         return Ok(None);
     }
 
     // Workers that race for the key's turns give messages back, and so start them in any order.
     if has(Switch::RateByKey) && plan.policy.rate.is_some() {
-        let of_queue = PLAN.messages.iter().filter(|it| PLAN.queues[it.queue].name == plan.name);
+        let of_queue =
+            PLAN.messages.iter().filter(|message| PLAN.queues[message.queue].name == plan.name);
         let starts: u32 = of_queue.map(|message| handler::attempts_at(&message.id).count).sum();
         return Ok(Some(format!("the start after number {starts}")));
     }
@@ -173,11 +182,8 @@ fn check_ending(message: &MessagePlan, reason_of_death: Option<&str>) {
     let id = &message.id;
     let history = ledger::history(id);
     let attempts = handler::attempts_at(id);
-    require!(
-        MessageEndsOnce,
-        history.completions <= attempts.successes,
-        "{id} is done without work"
-    );
+    let successes = attempts.successes + u32::from(RECEIVED_BY_OPERATOR.lock().contains(id));
+    require!(MessageEndsOnce, history.completions <= successes, "{id} is done without work");
 
     require!(ExpiryIsNoDeath, reason_of_death != Some(EXPIRED_REASON), "{id} is among the dead");
     if history.has_expired {
@@ -188,19 +194,15 @@ fn check_ending(message: &MessagePlan, reason_of_death: Option<&str>) {
     if is_deleted(message) {
         return;
     }
-    let ends =
-        history.completions + u32::from(reason_of_death.is_some()) + u32::from(history.has_expired);
+    let other_ends = [reason_of_death.is_some(), history.has_expired, history.is_discarded];
+    let ends = history.completions + other_ends.into_iter().map(u32::from).sum::<u32>();
     let replaces_it = |other: &MessagePlan| {
         other.replaces && (other.queue, &other.key) == (message.queue, &message.key)
     };
     let later = PLAN.messages.iter().skip_while(|other| other.id != *id).skip(1);
-    let sent_again = PLAN.messages.iter().filter(|other| is_deleted(other));
+    let sent_again = PLAN.messages.iter().filter(|other| may_be_stored_again(other));
     if ends == 0 && later.chain(sent_again).any(replaces_it) {
         return world::meet(Switch::Replacing);
-    }
-    // The ledger does not see the operator's consumer.
-    if ends == 0 && message.expires_in.is_some() && has(Switch::OperatorReceives) {
-        return;
     }
     require!(MessageEndsOnce, ends == 1, "{id} has {ends} ends: {history:?}, {reason_of_death:?}");
 
@@ -210,9 +212,15 @@ fn check_ending(message: &MessagePlan, reason_of_death: Option<&str>) {
     }
 }
 
+/// Returns whether the message can have vanished under its holder, or have come back.
+fn is_deleted(message: &MessagePlan) -> bool {
+    DELETED_BY_OPERATOR.lock().contains(&message.id) || may_be_stored_again(message)
+}
+
 /// A deletion frees the ID, so a repeated send can store the message again, behind later ones.
-fn is_deleted(MessagePlan { id, .. }: &MessagePlan) -> bool {
+fn may_be_stored_again(MessagePlan { id, .. }: &MessagePlan) -> bool {
     let history = ledger::history(id);
-    let may_be_sent_again = history.has_expired && world::has_had_faults();
-    TAKEN_BY_OPERATOR.lock().contains(id) || history.is_discarded || may_be_sent_again
+    let is_id_free =
+        history.is_discarded || history.has_expired || DELETED_BY_OPERATOR.lock().contains(id);
+    is_id_free && SENT_AGAIN.lock().contains(id)
 }

@@ -8,9 +8,10 @@ use futures_util::TryStreamExt as _;
 use tokio::time::sleep;
 
 use super::plan::{PLAN, QueuePlan};
-use super::{TAKEN_BY_OPERATOR, queue};
+use super::{DELETED_BY_OPERATOR, LOWEST_ATTEMPTS, RECEIVED_BY_OPERATOR, queue};
 use crate::mix::{Dice, Switch};
-use crate::world;
+use crate::network::Connection;
+use crate::{driver, world};
 
 const ACTIONS: [Switch; 6] = [
     Switch::OperatorPauses,
@@ -51,7 +52,7 @@ async fn act(action: Switch, plan: &QueuePlan, mut dice: Dice) -> Result<(), Err
         Switch::OperatorPurges => {
             let ids = unfinished_ids(&queue).await?;
             note(&format!("purges {ids:?}"));
-            TAKEN_BY_OPERATOR.lock().extend(ids);
+            DELETED_BY_OPERATOR.lock().extend(ids);
             queue.purge().await?;
         }
         Switch::OperatorCancels => {
@@ -59,14 +60,16 @@ async fn act(action: Switch, plan: &QueuePlan, mut dice: Dice) -> Result<(), Err
             if !ids.is_empty() {
                 let id = dice.pick(&ids);
                 note(&format!("cancels {id}"));
-                TAKEN_BY_OPERATOR.lock().insert(id.clone());
+                DELETED_BY_OPERATOR.lock().insert(id.clone());
                 queue.cancel(id).await?;
             }
         }
         Switch::OperatorReceives => {
+            // The ledger records what its consumer does.
+            let queue = driver::connect_through(Connection::direct()).queue(plan.name);
             if let Some(id) = receive_one(&queue).await? {
                 note(&format!("receives {id}"));
-                TAKEN_BY_OPERATOR.lock().insert(id);
+                RECEIVED_BY_OPERATOR.lock().insert(id);
             }
         }
         Switch::OperatorRetries => {
@@ -78,6 +81,8 @@ async fn act(action: Switch, plan: &QueuePlan, mut dice: Dice) -> Result<(), Err
         _ => {
             let attempts = dice.between(1, 5);
             note(&format!("allows {attempts} attempts"));
+            let earlier = LOWEST_ATTEMPTS.lock().get(plan.name).copied().or(plan.policy.attempts);
+            LOWEST_ATTEMPTS.lock().insert(plan.name, attempts.min(earlier.unwrap_or(attempts)));
             queue.set_policy(plan.policy.attempts(attempts)).await?;
         }
     }
