@@ -43,6 +43,7 @@ struct OutboxReading {
 }
 
 /// What the checks have seen of the pending rows of one queue.
+#[derive(Debug, PartialEq, Eq)]
 pub(super) enum Trend {
     /// Their number or their age has fallen, this long ago.
     Fell(Duration),
@@ -119,4 +120,21 @@ impl<T: Clone> Cache<T> {
         self.0.lock().insert(key, (answer.clone(), Instant::now()));
         Ok(answer)
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_falls_until_its_relay_stops() {
+    let step = Duration::from_secs(10);
+    let memory = PastChecks::default();
+    let mut trends = Vec::new();
+    for (pending, age) in [(900, 20), (900, 30), (800, 40), (850, 35), (850, 45)] {
+        let mut backlog = Backlog::default();
+        backlog.pending = pending;
+        backlog.oldest = Some(Duration::from_secs(age));
+        trends.push(memory.track_outbox(&backlog));
+        tokio::time::sleep(step).await;
+    }
+
+    let (level, fell, now) = (Trend::Level, Trend::Fell, Duration::ZERO);
+    assert_eq!(trends, [level(now), level(step), fell(now), fell(now), fell(step)]);
 }
