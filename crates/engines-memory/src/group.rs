@@ -355,7 +355,8 @@ impl Group {
 
     pub(super) fn discard(&mut self, mut positions: Vec<Position>) -> u64 {
         positions.retain(|it| self.dead.contains_key(it));
-        let count = positions.into_iter().filter_map(|it| self.purge_one(it)).count() as u64;
+        let count =
+            positions.into_iter().filter_map(|position| self.purge_one(position)).count() as u64;
         self.totals.discarded += count;
         count
     }

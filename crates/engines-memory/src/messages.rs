@@ -278,7 +278,8 @@ impl Subscription for Consumer {
     }
 
     async fn expire(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
-        let expire = |group: &mut Group, _| receipts.iter().map(|it| group.expire(*it)).collect();
+        let expire =
+            |group: &mut Group, _| receipts.iter().map(|receipt| group.expire(*receipt)).collect();
         let expired = self.queues.change(&self.name, expire).await;
         Ok(expired.unwrap_or_else(|| vec![false; receipts.len()]))
     }

@@ -56,10 +56,10 @@ impl Site {
         findings.retain(|finding| finding.severity != Severity::Notice);
 
         let problems = Vec::from_iter(findings.iter().map(|finding| finding.problem));
-        assert_eq!(problems, Vec::from_iter(expected.map(|it| it.0)), "{findings:?}");
+        assert_eq!(problems, Vec::from_iter(expected.map(|(problem, _)| problem)), "{findings:?}");
         if let Some((_, cause)) = expected {
             assert!(
-                findings[0].cause.as_ref().is_some_and(|it| it.contains(cause)),
+                findings[0].cause.as_ref().is_some_and(|found| found.contains(cause)),
                 "{findings:?}"
             );
         }

@@ -61,7 +61,7 @@ pub(super) async fn counts_and_retries_are_exact_beside_many_scheduled_messages(
     context.expect_counts(&queue, counts(1, 1102)).await;
 
     let retries = queue.sample_retries(9).await.expect("they are listed");
-    assert_eq!(Vec::from_iter(retries.iter().map(|it| &it.message.body[..])), [b"retry"]);
+    assert_eq!(Vec::from_iter(retries.iter().map(|retry| &retry.message.body[..])), [b"retry"]);
     assert_eq!(queue.hasten_retries().await.expect("a reply"), 2);
     assert_eq!(queue.peek_page(Stage::Ready, None, 9).await.expect("they are listed").len(), 3);
 

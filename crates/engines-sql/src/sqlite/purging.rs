@@ -106,7 +106,9 @@ impl Group<'_> {
         let earlier =
             select.query_map(params![group, key, position, limit], |row| row.try_into())?;
         let earlier: Vec<(i64, Option<String>, i64, bool)> = earlier.collect::<Result<_>>()?;
-        if let Some((slack, first)) = slack.zip(earlier.iter().map(|it| it.2).min()) {
+        if let Some((slack, first)) =
+            slack.zip(earlier.iter().map(|(_, _, ready_at, _)| *ready_at).min())
+        {
             let update = "UPDATE {by}id SET ready_at = min(ready_at, ?1),
                                  due = min(due, min(ready_at, ?1) + ?2)
                            WHERE group_id = ?3 AND id = ?4";

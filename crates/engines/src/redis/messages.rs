@@ -118,7 +118,8 @@ impl MessageQueues for Queues {
 
     async fn purge_replaced(&self, queue: &str, sent: &[&Message]) -> Result<u64, Error> {
         let slack = |message: &Message| message.delay_slack().map_or(-1, turns::micros);
-        let ids = Vec::from_iter(sent.iter().filter_map(|it| Some((it.id.as_deref()?, slack(it)))));
+        let ids =
+            Vec::from_iter(sent.iter().filter_map(|new| Some((new.id.as_deref()?, slack(new)))));
         let arguments = (queue, microseconds(REPLACED_RETENTION), ids);
         self.server.run(&self.script, &self.server.queue_root(queue), "replace", arguments).await
     }

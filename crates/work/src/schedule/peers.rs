@@ -67,7 +67,8 @@ impl Peers {
         if newest.times != own.times {
             return Ok(Some(format!("other times ({})", newest.times)));
         }
-        let has_other_version = newest.version.zip(own.version).is_some_and(|(it, own)| it != own);
+        let has_other_version =
+            newest.version.zip(own.version).is_some_and(|(newest, own)| newest != own);
         Ok(has_other_version.then(|| "another command".to_owned()))
     }
 

@@ -114,7 +114,7 @@ impl<'a> Reader<'a> {
 
         let variables = self.variables.clone();
         let environment =
-            String::from_iter(variables.iter().map(|it| format!("{}={}\n", it.0, it.1)));
+            String::from_iter(variables.iter().map(|(name, value)| format!("{name}={value}\n")));
         let differs = |twin: &Entry| twin.name == name && twin.variables != variables;
         if !is_named && self.entries.iter().any(differs) {
             name += &format!("-{:04x}", hash(&environment) as u16);

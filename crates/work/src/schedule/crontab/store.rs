@@ -64,7 +64,7 @@ pub(super) async fn apply(
     let change = async {
         let (before, entry) = Stored::read(client, name).await?;
         let pauses = Pause::list(client, &format!("{name}.")).await?;
-        let is_paused = |line: &Line| pauses.get(&line.name).is_some_and(|it| it.is_paused);
+        let is_paused = |line: &Line| pauses.get(&line.name).is_some_and(|pause| pause.is_paused);
 
         let resolved = matching::resolve(lines, &before.entries, &before.retired);
         let known = names_of(&before.entries);
@@ -86,7 +86,9 @@ pub(super) async fn apply(
             }
         }
 
-        let continued = BTreeSet::from_iter(resolved.iter().filter_map(|it| Some(&*it.1?.name)));
+        let continued = BTreeSet::from_iter(
+            resolved.iter().filter_map(|(_, earlier)| Some(&*(*earlier)?.name)),
+        );
         let entries = Vec::from_iter(resolved.iter().map(|(line, _)| line.clone()));
         let present = names_of(&entries);
         let is_absent = |line: &&Line| !present.contains(&*line.name);
@@ -189,7 +191,7 @@ impl Stored {
                 (causes.is_retired, causes.is_crontab_paused) != (is_retired, self.is_paused)
             };
             let changes =
-                lines.iter().filter(disagrees).map(|it| Pause::change(client, &it.name, agree));
+                lines.iter().filter(disagrees).map(|line| Pause::change(client, &line.name, agree));
             let changes = stream::iter(Vec::from_iter(changes)).buffered(CONCURRENT_REQUESTS_MAX);
             changes.try_collect::<Vec<_>>().await?;
         }
