@@ -21,6 +21,7 @@ mod message;
 mod pace;
 mod peek;
 mod status;
+mod unrelayed;
 
 pub use attempt::AttemptRecord;
 pub use control::{Control, Policy};
@@ -30,6 +31,8 @@ pub use message::Message;
 pub use pace::Pace;
 pub use peek::{Found, Peeked, Stage};
 pub use status::{Status, Totals};
+#[doc(hidden)]
+pub use unrelayed::Unrelayed;
 
 use std::fmt;
 use std::sync::Arc;
@@ -197,6 +200,12 @@ pub trait MessageQueues: fmt::Debug + Send + Sync + 'static {
     /// Replaces the policy, which only the consumers apply. Returns whether the group exists.
     async fn set_policy(&self, _group: &GroupName, _policy: &Policy) -> Result<bool, Error> {
         Err(lacks(Feature::Control))
+    }
+
+    /// Returns the outbox in the engine's database, if that can have one.
+    #[doc(hidden)]
+    fn unrelayed(&self) -> Option<&dyn Unrelayed> {
+        None
     }
 }
 

@@ -13,6 +13,8 @@ use super::driver::MySql;
 use super::{StoredProcedures, migrations};
 use crate::sql::message_requests::{GroupRequest, Request};
 use crate::sql::messages::{self, LocalWakeups, MessageRoutines};
+use crate::sql::outbox::Dialect;
+use crate::sql::unrelayed::OwnOutbox;
 use crate::sql::{Lane, Pool, Row, Value};
 
 /// MariaDB converts a procedure's argument to text at each mention in a statement. A larger batch
@@ -29,10 +31,11 @@ pub(super) async fn open(server: &StoredProcedures) -> Result<Arc<dyn MessageQue
         return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
     let version = migrations::run_for_queues(pool, prefix).await?;
+    let outbox = OwnOutbox::new(Arc::new(pool.clone()), Dialect::MySql, prefix);
     let pool = pool.driver().for_galera_queues(prefix).map_or_else(|| pool.clone(), Pool::new);
     let is_mariadb = guarantees.engine.starts_with("MariaDB ");
     let procedures = Procedures { pool, prefix: prefix.clone(), is_mariadb, version };
-    Ok(messages::open(procedures, LocalWakeups::default()))
+    Ok(messages::open(procedures, LocalWakeups::default(), outbox))
 }
 
 #[derive(Debug)]

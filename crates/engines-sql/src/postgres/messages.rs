@@ -11,6 +11,8 @@ use super::notifier::Notifier;
 use super::schema::Schema;
 use crate::sql::message_requests::Request;
 use crate::sql::messages::{self, MessageRoutines};
+use crate::sql::outbox::Dialect;
+use crate::sql::unrelayed::OwnOutbox;
 use crate::sql::{Row, Value};
 
 /// The column of a claim that is NULL if the contents must be read separately.
@@ -22,7 +24,8 @@ pub(super) async fn open(
     notifier: Notifier,
 ) -> Result<Arc<dyn MessageQueues>, Error> {
     let version = schema.migrate_queues().await?;
-    Ok(messages::open(Functions { schema, version }, notifier))
+    let outbox = OwnOutbox::new(Arc::new(schema.pool.clone()), Dialect::Postgres, schema.prefix());
+    Ok(messages::open(Functions { schema, version }, notifier, outbox))
 }
 
 #[derive(Debug)]

@@ -15,7 +15,7 @@ use crate::sql::{Lane, Pool, Row, Value};
 /// The tables and functions of one prefix.
 #[derive(Debug)]
 pub(super) struct Schema {
-    pool: Arc<Pool<Postgres>>,
+    pub(super) pool: Arc<Pool<Postgres>>,
     prefix: String,
     /// The name of the PostgreSQL schema, quoted as an identifier.
     name: String,

@@ -24,7 +24,7 @@ use althing_engine_api::engine::Wakes;
 use althing_engine_api::queue::{
     AttemptRecord, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ConsumerSettings, Control, Counts, Feature,
     Found, GroupName, Listing, Message, MessageQueues, Peeked, Policy, Purge, QueueGuarantees,
-    Record, Stage, State, Status, Subscription,
+    Record, Stage, State, Status, Subscription, Unrelayed,
 };
 use althing_engine_api::support::cursor::Cursor;
 use althing_engine_api::{Error, ErrorKind};
@@ -33,6 +33,7 @@ use async_trait::async_trait;
 
 use super::consumer::Consumer;
 use super::message_requests::{GroupRequest, LATEST_VERSION, Replay, Request, signed};
+use super::unrelayed::OwnOutbox;
 use super::{Polling, Row, Subscriptions, Topic};
 
 /// The default polling interval on a database without notifications.
@@ -110,16 +111,23 @@ impl Wakeups for LocalWakeups {
 pub(crate) fn open(
     routines: impl MessageRoutines,
     wakeups: impl Wakeups,
+    outbox: OwnOutbox,
 ) -> Arc<dyn MessageQueues> {
     let mut guarantees = QueueGuarantees::complete(wakeups.wakes());
     guarantees.refused.extend((routines.version() < 3).then_some((Feature::Replace, OUTDATED)));
-    Arc::new(Queues { routines: Arc::new(routines), wakeups: Arc::new(wakeups), guarantees })
+    Arc::new(Queues {
+        routines: Arc::new(routines),
+        wakeups: Arc::new(wakeups),
+        outbox,
+        guarantees,
+    })
 }
 
 #[derive(Debug)]
 struct Queues {
     routines: Arc<dyn MessageRoutines>,
     wakeups: Arc<dyn Wakeups>,
+    outbox: OwnOutbox,
     guarantees: QueueGuarantees,
 }
 
@@ -407,6 +415,10 @@ impl MessageQueues for Queues {
     async fn pause_for(&self, group: &GroupName, time: Duration) -> Result<bool, Error> {
         self.require_version(4)?;
         Ok(!self.routines.call_on(group, GroupRequest::PauseFor(time)).await?.is_empty())
+    }
+
+    fn unrelayed(&self) -> Option<&dyn Unrelayed> {
+        Some(&self.outbox)
     }
 
     async fn set_paused(&self, group: &GroupName, is_paused: bool) -> Result<bool, Error> {

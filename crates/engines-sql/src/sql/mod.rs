@@ -28,6 +28,7 @@ mod rivalry;
 mod slots;
 pub(crate) mod sqlx_url;
 mod subscriptions;
+pub(crate) mod unrelayed;
 mod value;
 
 use std::cmp::Reverse;

@@ -195,7 +195,11 @@ impl Dialect {
     }
 
     /// Returns the condition for the rows of `selection` with this `header`, and their limit.
-    fn condition(self, selection: Selection<'_>, header: Option<&str>) -> (String, usize) {
+    pub(super) fn condition(
+        self,
+        selection: Selection<'_>,
+        header: Option<&str>,
+    ) -> (String, usize) {
         let quote = |name: &str| format!("'{}'", name.replace(['\'', '\\'], ""));
         let (is_wanted, rows) = match selection {
             Selection::Except([]) => ("refusal IS NULL".to_owned(), BATCH_MESSAGES_MAX),

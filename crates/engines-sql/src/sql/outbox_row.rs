@@ -19,7 +19,11 @@ const STORE_HEADER: &str = "althing-store(";
 pub fn store_header(engine: &EngineUrl) -> Option<String> {
     let is_sql = matches!(engine.scheme(), "postgres" | "postgresql" | "mysql" | "sqlite");
     let prefix = take_prefix(&mut engine.clone()).ok().filter(|_| is_sql)?;
-    Some(format!("{STORE_HEADER}{prefix})"))
+    Some(store_header_of_prefix(&prefix))
+}
+
+pub(super) fn store_header_of_prefix(prefix: &str) -> String {
+    format!("{STORE_HEADER}{prefix})")
 }
 
 /// Encodes headers for the column `headers`. Prefers lines, which older relays can read too. Uses

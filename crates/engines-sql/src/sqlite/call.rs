@@ -2,10 +2,12 @@
 
 use rusqlite::{Connection, Result};
 
+use super::file::changes_nothing;
 use super::messages;
 use super::room::require_room;
 use super::routines::{self, Tables};
-use crate::sql::{Request, Row, message_requests};
+use super::statements;
+use crate::sql::{Request, Row, Value, message_requests};
 
 #[derive(Clone, Debug)]
 pub(super) enum Call {
@@ -17,15 +19,21 @@ pub(super) enum Call {
     Tokens,
     /// Waits and fails as sending the largest message does, and changes nothing.
     ProbeWrites,
+    /// One statement on the outbox.
+    Outbox {
+        statement: String,
+        arguments: Vec<Value>,
+    },
 }
 
 impl Call {
-    pub(super) const fn may_be_read_only(&self) -> bool {
+    pub(super) fn may_be_read_only(&self) -> bool {
         match self {
             Self::Locks(request) => routines::is_read_only(request),
             Self::Queues(request) => messages::may_be_read_only(request),
-            Self::InstallQueues | Self::ProbeWrites => false,
-            Self::Tokens => true,
+            Self::ProbeWrites => false,
+            Self::InstallQueues | Self::Tokens => true,
+            Self::Outbox { statement, .. } => statement.starts_with("SELECT"),
         }
     }
 
@@ -34,7 +42,7 @@ impl Call {
         match self {
             Self::Locks(request) => !rows.is_empty() && routines::needs_sync(request),
             Self::Queues(request) => messages::needs_sync(request),
-            Self::InstallQueues => true,
+            Self::InstallQueues | Self::Outbox { .. } => true,
             Self::Tokens | Self::ProbeWrites => false,
         }
     }
@@ -47,6 +55,11 @@ impl Call {
     ) -> Result<Option<Vec<Row>>> {
         match self {
             Self::Queues(request) => messages::run_if_read_only(connection, prefix, request),
+            Self::Outbox { .. } => self.run(connection, prefix).map(Some),
+            Self::InstallQueues => {
+                let install = || messages::install(connection, prefix);
+                Ok(changes_nothing(connection, install)?.then(Vec::new))
+            }
             _ if Tables { connection, prefix }.has_expired_rows()? => Ok(None),
             _ => self.run(connection, prefix).map(Some),
         }
@@ -58,6 +71,9 @@ impl Call {
             Self::Queues(request) => messages::run(connection, prefix, request),
             Self::InstallQueues => messages::install(connection, prefix).map(|()| Vec::new()),
             Self::Tokens => Tables { connection, prefix }.tokens(),
+            Self::Outbox { statement, arguments } => {
+                statements::run(connection, statement, arguments)
+            }
             Self::ProbeWrites => require_room(connection, 1 << 20).map(|()| Vec::new()),
         }
     }

@@ -24,7 +24,7 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// An open SQLite file.
 #[derive(Debug)]
 pub(super) struct File {
-    prefix: String,
+    pub(super) prefix: String,
     connections: Arc<Connections>,
     writer: mpsc::Sender<QueuedCall>,
 }
@@ -233,10 +233,34 @@ fn busy_handler(times: i32) -> bool {
     times.unsigned_abs() < (BUSY_TIMEOUT.as_micros() as u64 / SLEEP_MAX_US) as u32
 }
 
+/// Takes no write lock if nothing is missing, because the caller can have a transaction open.
 fn create_schema(connection: &mut Connection, prefix: &str) -> rusqlite::Result<()> {
+    if changes_nothing(connection, || create_missing(connection, prefix))? {
+        return Ok(());
+    }
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-    transaction.execute_batch(&SCHEMA.replace("{prefix}", prefix))?;
+    create_missing(&transaction, prefix)?;
     transaction.commit()
+}
+
+fn create_missing(connection: &Connection, prefix: &str) -> rusqlite::Result<()> {
+    connection.execute_batch(&SCHEMA.replace("{prefix}", prefix))?;
+    if connection.prepare(&format!("SELECT * FROM {prefix}_numbers"))?.exists([])? {
+        return Ok(());
+    }
+    // Tokens start at the current time, so they keep increasing even if the tables are dropped.
+    let now = "CAST(unixepoch('subsec') * 1000 AS INTEGER)";
+    connection.execute_batch(&format!("INSERT INTO {prefix}_numbers SELECT {now}"))
+}
+
+/// Returns whether `change` succeeds on a connection that may not write.
+pub(super) fn changes_nothing(
+    connection: &Connection,
+    change: impl FnOnce() -> rusqlite::Result<()>,
+) -> rusqlite::Result<bool> {
+    connection.pragma_update(None, "query_only", true)?;
+    let has_succeeded = change().is_ok();
+    connection.pragma_update(None, "query_only", false).map(|()| has_succeeded)
 }
 
 fn is_busy(error: &rusqlite::Error) -> bool {

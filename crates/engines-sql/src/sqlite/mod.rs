@@ -43,6 +43,8 @@ use super::sql::{
     message_requests, take_prefix,
 };
 use crate::sql::messages::{LocalWakeups, MessageRoutines};
+use crate::sql::outbox::Dialect;
+use crate::sql::unrelayed::OwnOutbox;
 use call::Call;
 use file::File;
 use watcher::Watcher;
@@ -162,7 +164,9 @@ impl Server for SqliteServer {
 
     async fn queues(&self) -> Result<Arc<dyn MessageQueues>, Error> {
         File::call(&self.file, Call::InstallQueues).await?;
-        Ok(crate::sql::messages::open(self.file.clone(), LocalWakeups::default()))
+        let file = self.file.clone();
+        let outbox = OwnOutbox::new(Arc::new(file.clone()), Dialect::Sqlite, &file.prefix);
+        Ok(crate::sql::messages::open(file, LocalWakeups::default(), outbox))
     }
 
     fn listen(&self, topic: Topic) -> Subscription {

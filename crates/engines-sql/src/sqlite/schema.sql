@@ -1,9 +1,6 @@
 -- Times are in microseconds: since boot for leases and members, since 1970 for entries.
 
--- Tokens start at the current time, so they keep increasing even if the tables are dropped.
 CREATE TABLE IF NOT EXISTS {prefix}_numbers (last INTEGER NOT NULL) STRICT;
-INSERT INTO {prefix}_numbers SELECT CAST(unixepoch('subsec') * 1000 AS INTEGER)
- WHERE NOT EXISTS (SELECT * FROM {prefix}_numbers);
 
 CREATE TABLE IF NOT EXISTS {prefix}_leases (
   id INTEGER PRIMARY KEY,

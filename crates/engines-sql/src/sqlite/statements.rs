@@ -9,7 +9,8 @@ use async_trait::async_trait;
 use rusqlite::Connection;
 use tokio::task::spawn_blocking;
 
-use super::file::{query_error, shutting_down_error};
+use super::call::Call;
+use super::file::{File, query_error, shutting_down_error};
 use super::messages::read_row;
 use crate::sql::outbox::Statements;
 use crate::sql::{REQUEST_TIMEOUT, Row, Value};
@@ -36,19 +37,32 @@ struct Shared(Arc<Mutex<Connection>>);
 impl Statements for Shared {
     async fn run(&self, statement: String, arguments: Vec<Value>) -> Result<Vec<Row>, Error> {
         let connection = self.0.clone();
-        let rows = spawn_blocking(move || {
-            let connection = connection.lock();
-            let mut statement = connection.prepare(&statement)?;
-            for (index, argument) in (1_usize..).zip(&arguments) {
-                match argument {
-                    Value::Flag(flag) => statement.raw_bind_parameter(index, flag)?,
-                    Value::Number(number) => statement.raw_bind_parameter(index, number)?,
-                    Value::Text(text) => statement.raw_bind_parameter(index, text)?,
-                    _ => unreachable!("the outbox has no other arguments"),
-                }
-            }
-            statement.raw_query().mapped(read_row).collect::<rusqlite::Result<Vec<Row>>>()
-        });
+        let rows = spawn_blocking(move || run(&connection.lock(), &statement, &arguments));
         rows.await.map_err(|_| shutting_down_error())?.map_err(query_error)
     }
+}
+
+/// The engine's own connections, which a fork closes.
+#[async_trait]
+impl Statements for Arc<File> {
+    async fn run(&self, statement: String, arguments: Vec<Value>) -> Result<Vec<Row>, Error> {
+        self.call(Call::Outbox { statement, arguments }).await
+    }
+}
+
+pub(super) fn run(
+    connection: &Connection,
+    statement: &str,
+    arguments: &[Value],
+) -> rusqlite::Result<Vec<Row>> {
+    let mut statement = connection.prepare(statement)?;
+    for (index, argument) in (1_usize..).zip(arguments) {
+        match argument {
+            Value::Flag(flag) => statement.raw_bind_parameter(index, flag)?,
+            Value::Number(number) => statement.raw_bind_parameter(index, number)?,
+            Value::Text(text) => statement.raw_bind_parameter(index, text)?,
+            _ => unreachable!("the outbox has no other arguments"),
+        }
+    }
+    statement.raw_query().mapped(read_row).collect()
 }
