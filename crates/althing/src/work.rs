@@ -30,3 +30,7 @@
 pub use althing_work::work::{
     Attempt, Consuming, Ending, Failure, Interrupt, Slots, Worker, roster,
 };
+
+// Only Python needs these.
+#[doc(hidden)]
+pub use althing_work::work::{Outputs, Verdict};

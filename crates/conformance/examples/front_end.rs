@@ -11,7 +11,7 @@ use althing::Althing;
 use althing::jobs::Options;
 use althing::schedule::{Cron, Schedule};
 use althing::tasks::Task;
-use althing::work::Worker;
+use althing::work::{Failure, Worker};
 use althing_process::Stops;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,21 @@ struct Work {
 impl Task for Work {
     const NAME: &str = "work";
     const ATTEMPTS: Option<u32> = Some(2);
+}
+
+/// A step in the flows of `test_task_flows.py`.
+#[derive(Serialize, Deserialize)]
+struct Square {
+    number: u64,
+}
+
+impl Task for Square {
+    const NAME: &str = "square";
+}
+
+async fn square(Square { number }: Square) -> Result<u64, Failure> {
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    Ok(number * number)
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -49,6 +64,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             let handlers = handlers.consumer(|it| it.lease(lease).time_limit(limit));
             let handler = async |task: Work, (), _| Ok(work(task.word.repeat(task.times)).await?);
             handlers.handle(handler).run(worker).await?;
+        }
+        Some("step") => {
+            let handlers = althing.tasks("flows.rust").handlers(());
+            let handlers = handlers.consumer(|consumer| consumer.lease(lease).attempts(100));
+            handlers.on(square).run(worker).await?;
         }
         Some("job") => {
             let job = althing.jobs::<u8, ()>("work");

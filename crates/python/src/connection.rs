@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use althing::engine::Lease;
 use althing::resolver::{Need, Resolver};
 use althing::{Althing, EngineUrl, Error, ErrorKind};
 use pyo3::prelude::*;
 use tokio::sync::OnceCell;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::call::{Call, Operation, Output};
@@ -151,6 +153,19 @@ impl Connection {
         Ok(Call::cancellable(process, async move {
             closed.run_until_cancelled(running).await.unwrap_or_else(|| Err(closed_error()))
         }))
+    }
+
+    /// Starts a read that returns `None` after this time, also while it is still connecting.
+    pub(crate) fn within<T: Output, F: Operation<T>>(
+        &self,
+        py: Python<'_>,
+        time: Duration,
+        operation: impl FnOnce(Althing) -> F + Send + 'static,
+    ) -> PyResult<Call> {
+        let (process, link) = self.link(py)?;
+        let url = self.url.clone();
+        let running = Box::pin(async move { operation(link.connect(&url).await?).await });
+        Ok(Call::cancellable(process, async move { timeout(time, running).await.ok().transpose() }))
     }
 
     /// Starts a write, which finishes even if its caller is cancelled.

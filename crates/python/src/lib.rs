@@ -10,8 +10,7 @@
 //! Leases, retries and draining stay in the library. The package names and versions its functions,
 //! and supervises its worker's processes.
 //!
-//! - `tasks/_calling.py` runs every task within its hooks, and `_sequel.py` builds flows from IDs
-//!   and keys.
+//! - `tasks/_calling.py` runs every task within its hooks. Records and flows are the library's.
 //! - For the executor, `_run.py` has the futures, and `_tenure.py` the name and the earlier
 //!   results. A call travels by `_json_calls.py`, or by `_pool`, which pickles it.
 //! - `build_hook.py` compiles the module and the command for the root's `pyproject.toml`.
@@ -42,6 +41,7 @@ mod shared;
 mod signal_pipe;
 mod stream;
 mod supervisor;
+mod tasks;
 mod worker;
 
 #[pyo3::pymodule]
@@ -68,7 +68,8 @@ mod _althing {
         share::{Peer, Share},
         stream::Stream,
         supervisor::{Mark, StopCount, parse_seconds},
-        worker::{Attempt, Worker, cores},
+        tasks::{LocalRun, PreparedFlow, Status, Tracker, add_extras, find_records},
+        worker::{Attempt, Death, Worker, cores},
     };
 
     #[pymodule_export]

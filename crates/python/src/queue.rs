@@ -151,6 +151,12 @@ impl Queue {
         self.write(py, async |queue| Ok(queue.send_all(messages).await?.stored))
     }
 
+    /// Returns whether the task is new.
+    fn send_task(&self, py: Python<'_>, message: Fields<Outgoing>) -> PyResult<Call> {
+        let message = Message::from(message.0);
+        self.write(py, async |queue| Ok(queue.send_task(message).await?.stored > 0))
+    }
+
     /// Returns `None` after the wait.
     fn receive(&self, py: Python<'_>, wait: Option<Seconds>) -> PyResult<Call> {
         let (process, receiver) = self.receiver.get(py)?;

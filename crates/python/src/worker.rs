@@ -6,14 +6,13 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use althing::queue::Consumer;
-use althing::tasks::Registry;
+use althing::tasks::binding::DeathHook;
+use althing::tasks::{DeadTask, Registry};
 use althing::work::{self, Ending, Failure, Slots};
 use althing::{Error, ErrorKind};
 use futures_util::FutureExt as _;
-use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use rustix::process::{Signal, getpid, kill_process};
-use serde_json::value::RawValue;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::call::Call;
@@ -21,11 +20,13 @@ use crate::connection::Connection;
 use crate::convert::{Fields, Seconds, raise};
 use crate::process::{Local, Process, lock};
 use crate::queue::{GivenPolicy, MessageRecord, Queue, message};
+use crate::tasks::{raw_json, set_result};
 
 /// The time that an interrupted task gets. Python ends its process before that.
 const CLEANUP: Duration = Duration::from_secs(10);
 
-type RulesByTask = BTreeMap<String, Fields<GivenPolicy>>;
+/// The settings and the version of each.
+type RulesByTask = BTreeMap<String, (Fields<GivenPolicy>, u32)>;
 
 /// Returns the number of cores that this process may use, within its container's CPU quota.
 #[pyfunction]
@@ -40,6 +41,7 @@ struct Shared {
     worker: work::Worker,
     demand: Arc<Semaphore>,
     attempts: tokio::sync::Mutex<mpsc::Receiver<Attempt>>,
+    deaths: tokio::sync::Mutex<mpsc::Receiver<Death>>,
 }
 
 #[pymethods]
@@ -57,8 +59,8 @@ impl Worker {
         let mut sources = Vec::new();
         for (queue, tasks) in queues {
             let mut registry = Registry::default();
-            for (name, rules) in tasks {
-                registry.add(&name, rules.0.into(), ()).map_err(raise)?;
+            for (name, (rules, version)) in tasks {
+                registry.add(&name, rules.0.into(), version, ()).map_err(raise)?;
             }
             sources.push((queue.get().consumer(), registry));
         }
@@ -66,8 +68,13 @@ impl Worker {
         let worker = work::Worker::new(slots).grace(grace).cleanup(CLEANUP);
         let (sender, receiver) = mpsc::channel(1);
         let demand = Arc::new(Semaphore::new(0));
-        let shared =
-            Shared { worker: worker.clone(), demand: demand.clone(), attempts: receiver.into() };
+        let (on_death, deaths) = death_hook(process);
+        let shared = Shared {
+            worker: worker.clone(),
+            demand: demand.clone(),
+            attempts: receiver.into(),
+            deaths: deaths.into(),
+        };
         let call = connection.cancellable(py, async move |althing| {
             let mut consumers = Vec::new();
             let mut registries = BTreeMap::new();
@@ -78,8 +85,9 @@ impl Worker {
             let Some(consumer) = consumers.into_iter().reduce(Consumer::then) else {
                 return Ok(());
             };
-            let handler = move |(), attempt| pass(process, sender.clone(), attempt);
-            Registry::run(registries, worker.consume(consumer).on_demand(demand), handler).await
+            let handler = move |(), attempt| pass(process, sender.clone(), attempt).boxed();
+            let consuming = worker.consume(consumer).on_demand(demand);
+            Registry::run(registries, consuming, handler, Some(on_death)).await
         })?;
         Ok((Self(Local::new(process, Arc::new(shared))), call))
     }
@@ -94,6 +102,14 @@ impl Worker {
             let _ = done.map(|result| result.send(Ok(())));
             shared.demand.add_permits(1);
             Ok(shared.attempts.lock().await.recv().await)
+        }))
+    }
+
+    /// Waits for a task that is about to be dead. Returns `None` once the worker has ended.
+    fn next_death(&self) -> PyResult<Call> {
+        let shared = self.0.get().map_err(raise)?.clone();
+        Ok(Call::cancellable(self.0.process(), async move {
+            Ok(shared.deaths.lock().await.recv().await)
         }))
     }
 
@@ -124,6 +140,65 @@ async fn pass(
         _ = interrupt.wait() => { let _ = kill_process(getpid(), Signal::URG); }
     }
     result.await
+}
+
+fn death_hook(process: &'static Process) -> (DeathHook, mpsc::Receiver<Death>) {
+    let (deaths, receiver) = mpsc::channel(1);
+    let hook = move |dead| {
+        let deaths = deaths.clone();
+        let (sender, reported) = oneshot::channel();
+        let death = Death { dead, reported: Local::new(process, Mutex::new(Some(sender))) };
+        async move {
+            let _ = deaths.send(death).await;
+            let _ = reported.await;
+        }
+        .boxed()
+    };
+    (Arc::new(hook), receiver)
+}
+
+/// The worker holds the message until Python's hooks have had it.
+#[pyclass(frozen, module = "althing._althing")]
+pub(crate) struct Death {
+    dead: DeadTask,
+    reported: Local<Mutex<Option<oneshot::Sender<()>>>>,
+}
+
+#[pymethods]
+impl Death {
+    #[getter]
+    fn task(&self) -> &str {
+        &self.dead.task
+    }
+
+    #[getter]
+    fn queue(&self) -> &str {
+        &self.dead.queue
+    }
+
+    #[getter]
+    fn message(&self) -> MessageRecord {
+        message(self.dead.message.clone())
+    }
+
+    #[getter]
+    fn reason(&self) -> String {
+        self.dead.failure.to_string()
+    }
+
+    fn finish(&self) {
+        self.reported.get().into_iter().for_each(|sender| drop(lock(sender).take()));
+    }
+}
+
+/// `kind` is the class of the exception.
+pub(crate) fn failure_with_traceback(
+    failure: Failure,
+    traceback: Option<String>,
+    kind: Option<String>,
+) -> Failure {
+    let failure = traceback.into_iter().fold(failure, Failure::with_detail);
+    kind.into_iter().fold(failure, Failure::with_kind)
 }
 
 type ResultSender = oneshot::Sender<Result<(), Failure>>;
@@ -195,10 +270,28 @@ impl Attempt {
         self.result.get().is_ok_and(|result| lock(result).is_some())
     }
 
-    fn set_result(&self, json: String) -> PyResult<()> {
-        let json =
-            RawValue::from_string(json).map_err(|it| PyValueError::new_err(it.to_string()))?;
-        self.attempt.set_result(&json).map_err(raise)
+    #[getter]
+    fn takes_result(&self) -> bool {
+        self.attempt.outputs().is_some_and(|outputs| outputs.takes_result)
+    }
+
+    /// Whether its end is stored at once, and not together with those of later attempts.
+    #[getter]
+    fn is_recorded_alone(&self) -> bool {
+        self.attempt.outputs().is_some_and(|outputs| !outputs.is_batched)
+    }
+
+    fn set_result(&self, text: &str) -> PyResult<()> {
+        self.attempt.outputs().map_or(Ok(()), |outputs| set_result(outputs, text))
+    }
+
+    /// Like [`Self::set_result`], for JSON without the types of Python.
+    fn set_plain_result(&self, json: String) -> PyResult<()> {
+        self.attempt.set_result(&raw_json(json)?).map_err(raise)
+    }
+
+    fn set_progress(&self, json: String) -> PyResult<()> {
+        self.attempt.set_progress(&raw_json(json)?).map_err(raise)
     }
 
     fn done(&self) -> PyResult<()> {
@@ -210,16 +303,22 @@ impl Attempt {
         reason: &str,
         delay: Option<Seconds>,
         traceback: Option<String>,
+        kind: Option<String>,
     ) -> PyResult<()> {
         let failure = match delay {
             Some(Seconds(delay)) => Failure::retry_after(delay, reason),
             None => Failure::retry(reason),
         };
-        self.finish(Err(traceback.into_iter().fold(failure, Failure::with_detail)))
+        self.finish(Err(failure_with_traceback(failure, traceback, kind)))
     }
 
-    fn reject(&self, reason: &str, traceback: Option<String>) -> PyResult<()> {
-        self.finish(Err(traceback.into_iter().fold(Failure::reject(reason), Failure::with_detail)))
+    fn reject(
+        &self,
+        reason: &str,
+        traceback: Option<String>,
+        kind: Option<String>,
+    ) -> PyResult<()> {
+        self.finish(Err(failure_with_traceback(Failure::reject(reason), traceback, kind)))
     }
 
     fn postpone(&self, delay: Seconds, reason: &str) -> PyResult<()> {

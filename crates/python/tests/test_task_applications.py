@@ -101,13 +101,13 @@ def test_hooks_surround_each_kind_of_task_and_swallow_nothing() -> None:
     assert [log.count(it) for it in ["its own line", "starts attempt", "has returned"]] == [2, 4, 2]
 
 
-def test_a_failed_task_is_one_event_of_sentry_in_the_trace_of_its_request() -> None:
+def test_each_dead_task_is_one_event_of_sentry_in_the_trace_of_its_request() -> None:
     events: list[Any] = []
 
     class Receiver(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             body = gzip.decompress(self.rfile.read(int(self.headers["Content-Length"])))
-            events.extend(it for it in map(json.loads, body.splitlines()) if "exception" in it)
+            events.extend(it for it in map(json.loads, body.splitlines()) if "tags" in it)
             self.send_response(200)
             self.end_headers()
 
@@ -121,6 +121,17 @@ def test_a_failed_task_is_one_event_of_sentry_in_the_trace_of_its_request() -> N
             @tasks.task
             async def fail():
                 raise KeyError
+            @tasks.task
+            def refuse():
+                current().reject("no card")
+            @tasks.task(keep_result=60)
+            def unsendable():
+                return object()
+            @tasks.task
+            def crash():
+                sentry_sdk.flush()
+                __import__("os")._exit(1)
+            on_dead(lambda dead: note(dead.task, type(dead.error).__name__))
         """
         earlier = """
             import sentry_sdk
@@ -129,15 +140,23 @@ def test_a_failed_task_is_one_event_of_sentry_in_the_trace_of_its_request() -> N
                 sentry_sdk.add_breadcrumb(message="annette")
         """
         save("earlier.py", earlier, "")
-        save("app.py", source)
+        save("app.py", source, START.replace("attempts=2", "attempts=2, lease=1"))
         run("from app import *; login.send(); note(fail.submit().id, sentry_sdk.get_traceparent())")
         with worker("app") as process:
             eventually(lambda: events)
+            run("from app import *; refuse.send(); unsendable.submit()")
+            eventually(lambda: len(events) == 3)
+            run("from app import *; crash.send()")
+            eventually(lambda: len(events) == 4)
             process.terminate()
             process.wait(TIMEOUT)
         server.shutdown()
-    [event] = events
-    assert event["tags"]["task"] == "app.fail"
+    deaths = ["crash NoneType", "fail KeyError", "refuse NoneType", "unsendable TypeError"]
+    assert sorted(notes(5)[1:]) == [f"app.{it}" for it in deaths]
+    assert sorted(it["tags"]["task"] for it in events) == [f"app.{it.split()[0]}" for it in deaths]
+
+    event = events[0]
+    assert event["exception"]["values"][0]["type"] == "KeyError"
     assert notes(1)[0].startswith(
         f"{event['tags']['task_id']} {event['contexts']['trace']['trace_id']}"
     )

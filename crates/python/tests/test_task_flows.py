@@ -2,10 +2,14 @@
 
 import asyncio
 import os
+import signal
+import sqlite3
+import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, ExitStack, closing
+from datetime import date
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -15,7 +19,8 @@ from redis import Redis
 
 import althing
 import servers
-from althing.tasks import Attempt, Retry, Tasks, _sequel, around_attempt, chain, current, group
+from althing import outbox
+from althing.tasks import Attempt, Retry, Tasks, around_attempt, chain, current, group
 from support import TESTS, TIMEOUT, across_processes, eventually, running
 
 tasks = Tasks("flows", attempts=3, backoff=(3600, 3600), other_queues=["flows.slow"])
@@ -72,14 +77,6 @@ def meet(count: int) -> int:
 
 
 @around_attempt
-def repeat_after_the_result_is_passed_on(attempt: Attempt) -> Iterator[None]:
-    yield
-    if attempt.task == twice.name and attempt.attempt == 1 and not attempt.is_local:
-        _sequel.advance(tasks, attempt._call["sequel"], attempt.result)
-        raise OSError("as after a crash")
-
-
-@around_attempt
 def commit(attempt: Attempt) -> Iterator[None]:
     yield
     if attempt.result == "uncommitted":
@@ -97,18 +94,50 @@ def fill(url: str) -> None:
         server.config_set("maxmemory", 1)
 
 
+@tasks.task(keep_result=3600)
+def report(month: str) -> str:
+    current().set_progress({"month": month})
+    current().done()
+    return month
+
+
+@tasks.task(keep_result=3600)
+def unsendable() -> object:
+    return object()
+
+
+@Tasks("flows.rust").task(name="square")
+def square(number: int) -> int:
+    raise NotImplementedError("`front_end.rs` has it")
+
+
+steady = Tasks("flows.steady", attempts=100, lease=1)
+
+
+@steady.task
+def increment(number: int) -> int:
+    time.sleep(0.02)
+    return number + 1
+
+
+@steady.task
+def collect(results: list[int], day: date) -> tuple[list[int], date]:
+    return results, day
+
+
 @pytest.fixture
 def worker(url: str, monkeypatch: pytest.MonkeyPatch) -> Callable[..., AbstractContextManager[Any]]:
     monkeypatch.setenv("ALTHING_ENGINE", url)
     command = [sys.executable, "-m", "althing.worker", __name__]
-    return lambda options: running([*command, *options.split()], cwd=TESTS)
+    queues = "--queue flows,flows.slow,flows.sums,flows.steady"
+    return lambda options: running([*command, *f"{queues} {options}".split()], cwd=TESTS)
 
 
 on_sqlite = pytest.mark.parametrize("url", ["sqlite"], indirect=True)
 
 
 @across_processes
-def test_the_callback_of_a_group_runs_once_although_each_member_runs_twice(worker: Any) -> None:
+def test_the_callback_of_a_group_gets_the_values_of_its_members(worker: Any) -> None:
     members = group(twice.call(it) for it in range(20))
     flow = chain(add.call(1, 2), members, total.step(), add.options(queue="flows.slow").step((1,)))
     submitted = flow.submit(keep_result=60)
@@ -130,7 +159,7 @@ def test_each_task_has_its_own_retries_and_a_result_says_how_it_has_ended(worker
     failures = {
         "cancelled": waiting,
         "expired": add.options(expires=0).submit(1, 2),
-        "a step of the flow": chain(add.call(1, 2), add.options(expires=0).step(1)).submit(
+        "`test_task_flows.add`: the message has expired": chain(add.call(1, 2), add.options(expires=0).step(1)).submit(
             keep_result=60
         ),
         "OSError: 3": fail.submit(True),
@@ -211,6 +240,7 @@ def test_a_flow_with_a_former_id_is_a_new_flow(
         flow = chain(group([twice.call(number)]), total.step())
         both = [flow.submit(id="weekly", keep_result=60) for _ in range(2)]
         assert (althing_drain(), [it.result(0)[1] for it in both]) == (2, [number] * 2)
+        assert tasks.flow("weekly").result(0)[1] == number
         althing_client.kv.delete("althing/task-flows/weekly")
 
 
@@ -225,3 +255,77 @@ def test_a_flow_waits_for_a_full_engine(
             eventually(lambda: "errorstat_OOM" in server.info("errorstats"))
             server.config_set("maxmemory", 0)
             assert flow.result(TIMEOUT) == 3
+
+
+@on_sqlite
+def test_a_flow_passes_through_rust_and_python_while_their_workers_are_killed(
+    worker: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ["LEASE", "GRACE", "LIMIT"]:
+        monkeypatch.setenv(name, "1")
+    rust = [str(servers.folder_of("examples") / "front_end"), "step"]
+    day = date(2027, 1, 4)
+
+    def flow(start: int) -> Any:
+        chained = chain(increment.call(start), square.step(), increment.step())
+        members = [it.step() for it in [square, increment] * 5]
+        return chain(chained, group(members), collect.step(day)).submit(keep_result=60)
+
+    flows = [flow(start) for start in range(6)]
+    for finished in range(0, 75, 15):
+        with ExitStack() as stack:
+            processes = [stack.enter_context(it) for it in [worker("-j1"), running(rust)]]
+            queues = [steady.queue, square._tasks.queue]
+            eventually(lambda: sum(it.counts().done for it in queues) > finished)  # noqa: B023
+            for pid in [pid for it in processes for pid in family(it.pid)]:
+                os.kill(pid, signal.SIGKILL)
+
+    with worker("-j1"), running(rust):
+        for start, submitted in enumerate(flows):
+            middle = (start + 1) ** 2 + 1
+            assert submitted.result(TIMEOUT) == ([middle**2, middle + 1] * 5, day)
+    assert [it.counts().sent for it in queues] == [6 * 8, 6 * 6]
+
+
+def family(pid: int) -> list[int]:
+    children = subprocess.run(["pgrep", "-P", str(pid)], capture_output=True, check=False).stdout
+    return [pid, *map(int, children.split())]
+
+
+@on_sqlite
+def test_a_task_in_the_outbox_has_a_state_and_can_be_cancelled(worker: Any, url: str) -> None:
+    tasks.queue.create()
+    with closing(sqlite3.connect(url.removeprefix("sqlite:"))) as database:
+        database.executescript(";".join(outbox.schema("sqlite")))
+        with database:
+            cancelled = report.options(id="report", transaction=database).submit("February")
+            flow = chain(add.call(1, 2), add.step(3)).submit(keep_result=60, transaction=database)
+            assert (cancelled.done(), cancelled.status().state) == (False, "unknown")
+        with database:
+            database.execute("CREATE TABLE orders (id)")
+            assert not report.options(id="report", transaction=database).send("a duplicate")
+        assert [it.status().state for it in [cancelled, flow]] == ["waiting"] * 2
+        assert report.submitted("report").cancel()
+        with database:
+            march = report.options(id="report", transaction=database).submit("March")
+
+    with worker("-j1"):
+        assert (march.result(TIMEOUT), flow.result(TIMEOUT)) == ("March", 6)
+    assert march.status() == althing.tasks.Status("done", {"month": "March"}, None)
+    assert cancelled.status().state == "cancelled"
+
+
+def test_a_test_sees_states_and_the_callback_for_a_failure(
+    althing_drain: Callable[..., int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    callback = add.options(queue="flows.slow").step("!")
+    flow = chain(unsendable.call(), add.step(1)).submit(on_failure=callback)
+    with pytest.raises(TypeError):
+        althing_drain()
+    assert flow.status().state == "failed"
+    assert "cannot pass the result on: TypeError" in str(flow.status().reason)
+    assert althing_drain() == 1
+
+    monkeypatch.setattr(Tasks, "eager", True)
+    done = report.submit("May")
+    assert (done.cancel(), twice.submit(1).cancel(), done.result(0)) == (False, False, "May")

@@ -6,4 +6,5 @@ mod examples;
 mod health;
 mod in_process;
 mod metrics;
+mod tasks;
 mod work;

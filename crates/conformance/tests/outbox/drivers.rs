@@ -3,7 +3,7 @@
 use althing_conformance::Deployment;
 use sqlx::Connection as _;
 
-use super::check_database;
+use super::{check_database, tasks};
 
 pub(super) async fn check_postgres(database: Deployment) {
     let url = database.url();
@@ -12,6 +12,9 @@ pub(super) async fn check_postgres(database: Deployment) {
     tokio::spawn(connection);
     let sqlx = sqlx::PgConnection::connect(&url).await.expect("it connects");
     check_database(&url, native, sqlx).await;
+
+    let mut sqlx = sqlx::PgConnection::connect(&url).await.expect("it connects");
+    tasks::check(&url, &mut sqlx).await.expect("no request fails");
 }
 
 pub(super) async fn check_mysql(database: Deployment) {
@@ -19,4 +22,7 @@ pub(super) async fn check_mysql(database: Deployment) {
     let native = mysql_async::Conn::from_url(&url).await.expect("it connects");
     let sqlx = sqlx::MySqlConnection::connect(&url).await.expect("it connects");
     check_database(&url, native, sqlx).await;
+
+    let mut sqlx = sqlx::MySqlConnection::connect(&url).await.expect("it connects");
+    tasks::check(&url, &mut sqlx).await.expect("no request fails");
 }

@@ -2,6 +2,8 @@
 
 #[cfg(feature = "sqlx")]
 mod drivers;
+#[cfg(feature = "sqlx")]
+mod tasks;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

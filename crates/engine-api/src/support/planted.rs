@@ -28,6 +28,8 @@ pub enum Bug {
     SweepSendsNoTurn,
     /// Saga: a task's refusal is reported as its success.
     RefusalCountsAsDone,
+    /// Flow: a step that is dead or has expired goes unrecorded.
+    FlowMissesFailure,
 }
 
 /// Plants `bug` for the rest of this process.

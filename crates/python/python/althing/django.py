@@ -7,17 +7,18 @@ import os
 import socket
 import sys
 import traceback
-import uuid
 from dataclasses import fields, replace
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
 
+from django.conf import settings
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
-from . import _codec
+from . import _althing, _codec
+from ._keys import Keys
 from .errors import InvalidInput, Unknown, Unreachable
 from .tasks import Tasks, current
 from .tasks._results import seconds
@@ -30,6 +31,9 @@ _base = import_module(f"{_package}.base")
 _signals = import_module(f"{_package}.signals")
 _Status = _base.TaskResultStatus
 _BaseBackend: Any = import_module(f"{_package}.backends.base").BaseTaskBackend
+
+_STATES = {"waiting": _Status.READY, "running": _Status.RUNNING, "done": _Status.SUCCESSFUL}
+_FAILED_PATH = "althing.errors.TaskFailed"
 
 _all_tasks: dict[str, Tasks] = {}
 """By the settings of their backend, which Django creates anew in each thread."""
@@ -46,7 +50,7 @@ class Backend(_BaseBackend):  # type: ignore[misc]
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
         options = dict(self.options)
-        self._keep_result = options.pop("keep_result", timedelta(days=7))
+        self._keep_result = seconds(options.pop("keep_result", timedelta(days=7))) or 1
         self._retry_on = options.pop("retry_on", ())
         if not self.queues:
             raise InvalidInput(f"the task backend `{alias}` needs the names of its `QUEUES`")
@@ -60,70 +64,100 @@ class Backend(_BaseBackend):  # type: ignore[misc]
         super().validate_task(task)
         if task.module_path not in self._tasks._by_name:
             self._tasks.task(
-                name=task.module_path, retry_on=(Unreachable, Unknown, self._retry_on)
+                name=task.module_path,
+                retry_on=(Unreachable, Unknown, self._retry_on),
+                keep_result=self._keep_result,
             )(self._run)
 
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
         """Sends a task."""
         self.validate_task(task)
-        result = self._new_result(task, uuid.uuid4().hex, args, kwargs)
+        result = self._new_result(task, "", args, kwargs)
         delay = timedelta()
         if task.run_after is not None:
             delay = max(task.run_after - timezone.now(), delay)
-        self._store(result, delay)
+
         queue = _queue_for(task.queue_name, task.priority)
-        sender = self._tasks._by_name[task.module_path].options(
-            id=result.id, delay=delay, queue=queue
-        )
-        sender.send(*result.args, **result.kwargs)
+        sender = self._tasks._by_name[task.module_path].options(delay=delay, queue=queue)
+        sender._details = _codec.encode(_choices_of(task))
+        result = replace(result, id=sender.submit(*result.args, **result.kwargs).id)
         _signals.task_enqueued.send(type(self), task_result=result)
         return result
 
     def get_result(self, result_id: str) -> Any:
         """Returns the state of a task. One that is cancelled, or dead by crashes, has failed."""
-        result = self._load(result_id)
-        if result is None:
+        record = self._find_record(result_id)
+        is_recorded_end = record and record.times[-1]
+        older = None if is_recorded_end else self._older.load(result_id)
+        if older and (older.is_finished or not record):
+            return self._older.with_lost_message(older)
+        if not record:
             raise import_module(f"{_package}.exceptions").TaskResultDoesNotExist(result_id)
-        queue = self._tasks._open(_queue_for(result.task.queue_name, result.task.priority))
-        if result.is_finished or queue._native.is_unfinished(result_id).wait() is not False:
-            return result
-        result = self._load(result_id) or result
-        if result.is_finished:
-            return result
-        path = "althing.errors.TaskFailed"
-        text = f"{path}: the task was cancelled, or has killed its process in each attempt"
-        errors = [*result.errors, _base.TaskError(exception_class_path=path, traceback=text)]
-        return replace(result, status=_Status.FAILED, errors=errors)
+        return self._from_record(result_id, record)
 
-    def _run(self, /, *args: Any, **kwargs: Any) -> None:
+    @property
+    def _older(self) -> "_OlderResults":
+        return _OlderResults(self._tasks, self.alias, self._keep_result)
+
+    def _find_record(self, id: str) -> _althing.Status | None:
+        try:
+            found = _althing.find_records(self._tasks._connection, id).wait()
+        except InvalidInput:
+            return None
+        return next((record for record in found if record.details), None)
+
+    def _from_record(self, id: str, record: _althing.Status) -> Any:
+        assert record.task and record.details and record.arguments
+        task = import_string(record.task).using(backend=self.alias, **_codec.decode(record.details))
+        args, kwargs = map(_codec.decode, record.arguments)
+        sent, first_started, last_started, ended = map(_as_datetime, record.times)
+
+        status = _STATES.get(record.state, _Status.FAILED)
+        errors = record.errors
+        ending = record.failure or (f"the task is {record.state}", None, None)
+        if status == _Status.FAILED and errors[-1:] != [ending]:
+            errors.append(ending)
+
+        result = replace(
+            self._new_result(task, id, args, kwargs),
+            status=status,
+            enqueued_at=sent,
+            started_at=first_started,
+            last_attempted_at=last_started,
+            finished_at=ended,
+            errors=[_task_error(*error) for error in errors],
+            worker_ids=record.workers,
+        )
+        is_done = status == _Status.SUCCESSFUL
+        return _with_value(result, _codec.decode(record.result()) if is_done else None)
+
+    def _run(self, /, *args: Any, **kwargs: Any) -> Any:
         attempt = current()
         task = import_string(attempt.task)
-        result = self._load(attempt.id) or self._new_result(task, attempt.id, args, kwargs)
-        now = timezone.now()
-        result.worker_ids.append(f"{socket.gethostname()}:{os.getpid()}")
-        started = {"started_at": result.started_at or now, "last_attempted_at": now}
-        result = replace(result, status=_Status.RUNNING, finished_at=None, **started)
-        self._store(result)
+        record = self._find_record(attempt.id)
+        if record:
+            result = self._from_record(attempt.id, record)
+        else:
+            result = self._older.load(attempt.id) or self._new_result(task, attempt.id, args, kwargs)
+            result = _as_started(result)
+
         _signals.task_started.send(type(self), task_result=result)
         context = [_base.TaskContext(task_result=result)] if task.takes_context else []
         try:
             value = _base.normalize_json(task.call(*context, *args, **kwargs))
         except BaseException as error:
-            path = f"{type(error).__module__}.{type(error).__qualname__}"
-            text = traceback.format_exc()[-4000:]
-            result.errors.append(_base.TaskError(exception_class_path=path, traceback=text))
-            del result.errors[:-5]
             if attempt.is_final(error):
-                self._finish(result, _Status.FAILED, None)
-            else:
-                self._store(replace(result, status=_Status.READY))
+                path = f"{type(error).__module__}.{type(error).__qualname__}"
+                result.errors.append(_task_error("", traceback.format_exc()[-4000:], path))
+                self._finish(result, _Status.FAILED, None, has_record=bool(record))
             raise
-        self._finish(result, _Status.SUCCESSFUL, value)
+        self._finish(result, _Status.SUCCESSFUL, value, has_record=bool(record))
+        return value
 
-    def _finish(self, result: Any, status: Any, value: object) -> None:
-        result = replace(result, status=status, finished_at=timezone.now())
-        object.__setattr__(result, "_return_value", value)
-        self._store(result)
+    def _finish(self, result: Any, status: Any, value: object, *, has_record: bool) -> None:
+        result = _with_value(replace(result, status=status, finished_at=timezone.now()), value)
+        if not has_record:
+            self._older.store(result)
         _signals.task_finished.send(type(self), task_result=result)
 
     def _new_result(self, task: Any, id: str, args: Any, kwargs: Any) -> Any:
@@ -142,28 +176,68 @@ class Backend(_BaseBackend):  # type: ignore[misc]
             worker_ids=[],
         )
 
-    def _store(self, result: Any, delay: timedelta = timedelta()) -> None:
-        record = {it.name: getattr(result, it.name) for it in fields(result)}
-        chosen = {it: getattr(result.task, it) for it in ("priority", "queue_name", "run_after")}
-        record["task"] = [result.task.module_path, chosen]
-        ttl = delay + timedelta(seconds=seconds(self._keep_result) or 1)
-        self._tasks._keys().put(_key(result.id), _codec.encode(record), ttl=ttl)
 
-    def _load(self, id: str) -> Any:
-        if (entry := self._tasks._keys().get(_key(id))) is None:
+class _OlderResults:
+    """The results of the tasks that 0.2.0 has sent or run, which have no record."""
+
+    def __init__(self, tasks: Tasks, alias: str, keep: float) -> None:
+        self._tasks = tasks
+        self._keys = Keys(tasks.queue._session)
+        self._alias = alias
+        self._keep = keep
+
+    def store(self, result: Any) -> None:
+        stored = {field.name: getattr(result, field.name) for field in fields(result)}
+        stored["task"] = [result.task.module_path, _choices_of(result.task)]
+        self._keys.put(f"althing/task-states/{result.id}", _codec.encode(stored), ttl=self._keep)
+
+    def load(self, id: str) -> Any:
+        if (entry := self._keys.get(f"althing/task-states/{id}")) is None:
             return None
-        record = _codec.decode(entry.value)
-        path, chosen = record.pop("task")
-        value = record.pop("_return_value")
-        task = import_string(path).using(backend=self.alias, **chosen)
-        result = _base.TaskResult(task=task, **record)
-        object.__setattr__(result, "_return_value", value)
-        return result
+        stored = _codec.decode(entry.value)
+        path, choices = stored.pop("task")
+        value = stored.pop("_return_value")
+        task = import_string(path).using(backend=self._alias, **choices)
+        return _with_value(_base.TaskResult(task=task, **stored), value)
+
+    def with_lost_message(self, result: Any) -> Any:
+        """Fails an unfinished result whose message is gone."""
+        queue = self._tasks._open(_queue_for(result.task.queue_name, result.task.priority))
+        if result.is_finished or queue._native.is_unfinished(result.id).wait() is not False:
+            return result
+        result = self.load(result.id) or result
+        if result.is_finished:
+            return result
+        reason = "the task was cancelled, or has killed its process in each attempt"
+        errors = [*result.errors, _task_error(reason, None, None)]
+        return replace(result, status=_Status.FAILED, errors=errors)
 
 
 def _queue_for(name: str, priority: int) -> str:
     return name if priority == 0 else f"{name}.{'high' if priority > 0 else 'low'}"
 
 
-def _key(id: str) -> str:
-    return f"althing/task-states/{id}"
+def _choices_of(task: Any) -> dict[str, object]:
+    return {name: getattr(task, name) for name in ("priority", "queue_name", "run_after")}
+
+
+def _as_started(result: Any) -> Any:
+    now = timezone.now()
+    result.worker_ids.append(f"{socket.gethostname()}:{os.getpid()}")
+    times = {"started_at": result.started_at or now, "last_attempted_at": now}
+    return replace(result, status=_Status.RUNNING, finished_at=None, **times)
+
+
+def _as_datetime(seconds: float | None) -> datetime | None:
+    """Returns it as `timezone.now` would."""
+    return None if seconds is None else datetime.fromtimestamp(seconds, UTC if settings.USE_TZ else None)
+
+
+def _task_error(reason: str, trace: str | None, path: str | None) -> Any:
+    path = path or _FAILED_PATH
+    return _base.TaskError(exception_class_path=path, traceback=trace or f"{path}: {reason}")
+
+
+def _with_value(result: Any, value: object) -> Any:
+    object.__setattr__(result, "_return_value", value)
+    return result

@@ -4,7 +4,6 @@
 
 mod address;
 mod attempts;
-mod batcher;
 mod body;
 mod branch;
 mod census;

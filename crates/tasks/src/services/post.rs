@@ -10,7 +10,7 @@ use althing_engine_api::sync::Mutex;
 use althing_work::queue::{Message, Queue, check_message};
 use tokio::time::timeout;
 
-use super::batcher::Batcher;
+use crate::batcher::Batcher;
 use crate::tasks::step::TURNS_QUEUE;
 
 /// The longest time that a caller waits for a message which the sweep can send as well.

@@ -15,8 +15,8 @@ use althing_engine_api::Error;
 use althing_engine_api::engine::{Condition, Engine, Entry, Page, Written, check_name};
 use futures_util::future::try_join_all;
 
-use super::batcher::Batcher;
 use super::record::{Record, unix_time};
+use crate::batcher::Batcher;
 
 /// The start of the keys of unfinished transactions, and the name of the coordinators' election.
 pub(super) const OPEN_PREFIX: &str = "althing-transactions/";

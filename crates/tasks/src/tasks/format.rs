@@ -1,4 +1,4 @@
-//! The body of a task, which Rust and Python share: `{"task": NAME, "args": [], "kwargs": {}}`.
+//! Converts between the struct of a task and the arguments in its [message](super::envelope).
 
 use std::any::type_name;
 use std::borrow::Cow;
@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use althing_engine_api::{Error, ErrorKind};
 use serde::de::value::MapDeserializer;
 use serde::de::{DeserializeSeed, Error as _, IgnoredAny, MapAccess, Visitor};
-use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
-use serde_json::value::RawValue;
+use serde::{Deserialize, Deserializer, Serialize, forward_to_deserialize_any};
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::Task;
-use super::finite::RequireFinite;
+use super::exact::RequireExact;
 
 const TOO_MANY_ARGUMENTS_MESSAGE: &str = "too many arguments have no name";
 
@@ -19,20 +19,28 @@ const TOO_MANY_ARGUMENTS_MESSAGE: &str = "too many arguments have no name";
 #[derive(Deserialize)]
 pub(super) struct UndecodedTask<'a> {
     #[serde(borrow)]
-    pub(super) task: Cow<'a, str>,
+    task: Cow<'a, str>,
+    /// Replaces `task`.
+    name: Option<String>,
     #[serde(borrow)]
     args: Vec<&'a RawValue>,
     #[serde(borrow)]
     kwargs: &'a RawValue,
 }
 
+impl UndecodedTask<'_> {
+    pub(super) fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or(&self.task)
+    }
+}
+
 /// Returns the name of the task in a message's body, and its arguments as in `7, to="a"`.
 pub fn describe(body: &[u8]) -> Option<(String, String)> {
-    let UndecodedTask { task, args, kwargs } = serde_json::from_slice(body).ok()?;
+    let UndecodedTask { task, name, args, kwargs } = serde_json::from_slice(body).ok()?;
     let named = BTreeMap::<String, &RawValue>::deserialize(kwargs).ok()?;
     let named = named.iter().map(|(name, value)| format!("{name}={value}"));
     let arguments = Vec::from_iter(args.iter().map(ToString::to_string).chain(named));
-    Some((task.into_owned(), arguments.join(", ")))
+    Some((name.unwrap_or_else(|| task.into_owned()), arguments.join(", ")))
 }
 
 pub(super) fn encode<T: Task>(task: &T) -> Result<String, Error> {
@@ -47,13 +55,9 @@ pub(crate) fn encode_call(name: &str, fields: &str) -> String {
 
 pub(crate) fn arguments_as_json<T: Task>(task: &T) -> Result<String, Error> {
     let invalid = |fault| Error::new(ErrorKind::Input, format!("the task `{}` {fault}", T::NAME));
-    let json = serde_json::to_string(task)
-        .map_err(|error| invalid("has no form in JSON").with_source(error))?;
-
-    if json.contains("null") {
-        task.serialize(RequireFinite)
-            .map_err(|error| invalid("has no form in JSON").with_source(error))?;
-    }
+    let json =
+        to_exact_json(task).map_err(|error| invalid("has no form in JSON").with_source(error))?;
+    let json = String::from(Box::<str>::from(json));
 
     let fields = if json == "null" && size_of::<T>() == 0 { "{}".to_owned() } else { json };
     if !fields.starts_with('{') {
@@ -62,8 +66,24 @@ pub(crate) fn arguments_as_json<T: Task>(task: &T) -> Result<String, Error> {
     Ok(fields)
 }
 
-pub(super) fn decode<T: Task>(body: &[u8]) -> serde_json::Result<T> {
-    T::deserialize(serde_json::from_slice::<UndecodedTask<'_>>(body)?)
+/// Fails for a value that would not arrive equal.
+pub(super) fn to_exact_json(
+    value: &(impl Serialize + ?Sized),
+) -> serde_json::Result<Box<RawValue>> {
+    let json = to_raw_value(value)?;
+    if json.get().contains("null") {
+        value.serialize(RequireExact)?;
+    }
+    Ok(json)
+}
+
+/// Passes the path of each field that `T` lacks to `unknown`.
+pub(super) fn decode<T: Task>(
+    body: &[u8],
+    unknown: &mut dyn FnMut(String),
+) -> serde_json::Result<T> {
+    let task = serde_json::from_slice::<UndecodedTask<'_>>(body)?;
+    serde_ignored::deserialize(task, |path| unknown(path.to_string()))
 }
 
 /// Binds the arguments as Python does: those without a name are the first fields.
@@ -164,9 +184,11 @@ impl<'de, U: MapAccess<'de>, N: MapAccess<'de, Error = U::Error>> MapAccess<'de>
 
 #[cfg(test)]
 mod tests {
-    use serde::Serialize;
-
     use super::*;
+
+    fn decode<T: Task>(body: &[u8]) -> serde_json::Result<T> {
+        super::decode(body, &mut |path| panic!("{path} is unknown"))
+    }
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Mail {

@@ -3,28 +3,58 @@
 //!
 //! `althing::tasks` has the documentation for users.
 
+mod attempts;
 mod cause;
-mod finite;
+mod envelope;
+mod exact;
+mod flow;
+mod followed;
 pub(crate) mod format;
+mod handler;
 mod handlers;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod outbox;
+mod record;
 mod registry;
+mod sequel;
 pub(crate) mod step;
+mod stored;
+mod tracking;
+mod value;
 
 use std::time::Duration;
 
 use althing_client::Client;
-use althing_engine_api::Error;
-use althing_work::queue::{Message, Queue, Sent};
+use althing_engine_api::{Error, ErrorKind};
+use althing_macros::compile_once;
+use althing_work::queue::{Feature, Message, Queue, Sent};
+pub use attempts::DeadTask;
 pub use cause::Cause;
+pub use flow::{Flow, Step};
 pub use format::describe;
 use futures_util::future::BoxFuture;
+pub use handler::Handler;
 pub use handlers::Handlers;
+pub use record::AttemptError;
 #[doc(hidden)]
 pub use registry::Registry;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+pub use tracking::{State, Status, Submitted};
+
+use self::envelope::{Extras, FIRST_VERSION};
+use self::tracking::Tracker;
+
+/// The parts from which the binding for Python makes its own tasks.
+#[doc(hidden)]
+pub mod binding {
+    pub use super::attempts::DeathHook;
+    pub use super::envelope::Extras;
+    pub use super::flow::{Parcel, PreparedFlow};
+    pub use super::followed::{Followed, Start, Try};
+    pub use super::tracking::{Handover, Tracker};
+    pub use super::value::Value;
+}
 
 /// The arguments of a task: a struct with named fields, or without any.
 ///
@@ -36,13 +66,21 @@ pub trait Task: Serialize + DeserializeOwned + Send + 'static {
     const ATTEMPTS: Option<u32> = None;
     /// Replaces the consumer's time limit. A stored policy replaces both.
     const TIME_LIMIT: Option<Duration> = None;
+    /// A task waits for a worker whose handler has at least its version. Raise it with a new field
+    /// that an older handler must not ignore.
+    const VERSION: u32 = FIRST_VERSION;
 
     /// Returns the message of this task, for [`Queue::send_all`] or a schedule.
     ///
     /// # Errors
     /// The value is no struct with named fields, or has no form in JSON.
     fn to_message(&self) -> Result<Message, Error> {
-        format::encode(self).map(Message::new)
+        let call = format::encode(self)?;
+        if Self::VERSION <= FIRST_VERSION {
+            return Ok(Message::new(call));
+        }
+        let extras = Extras { version: Self::VERSION, ..Extras::default() };
+        extras.add_to(call.as_bytes()).map(Message::new)
     }
 }
 
@@ -73,6 +111,27 @@ impl Tasks {
         Sending { tasks: self.clone(), name: T::NAME, message: task.to_message() }
     }
 
+    /// Returns a step of a [`Flow`], with all its arguments.
+    pub fn call<T: Task>(&self, task: &T) -> Step {
+        Step::with_arguments(&self.name, task)
+    }
+
+    /// Returns a step whose first field is the result of the stage before it. [`Step::with`] sets
+    /// the others.
+    pub fn step<T: Task>(&self) -> Step {
+        Step::with_input::<T>(&self.name)
+    }
+
+    /// Follows the latest task of type `T` that was [submitted](Sending::submit) with this ID.
+    pub fn submitted<T: Task>(&self, id: &str) -> Submitted {
+        Submitted::new(&self.client, Tracker::of_task(id, T::NAME, vec![self.name.clone()], true))
+    }
+
+    /// Follows the latest flow with this ID.
+    pub fn flow(&self, id: &str) -> Submitted {
+        Submitted::new(&self.client, Tracker::of_flow_id(id, vec![self.name.clone()]))
+    }
+
     /// Starts a set of handlers. Each attempt gets a clone of `state`.
     pub fn handlers<S: Clone + Send + Sync + 'static>(&self, state: S) -> Handlers<S> {
         Handlers::new(self.clone(), state)
@@ -90,7 +149,7 @@ impl Sending {
         Self { message: self.message.map(|message| message.delay(delay)), ..self }
     }
 
-    /// Sets the time from this call after which no attempt starts. The task is dead then.
+    /// Sets the time from this call after which no attempt starts. The task is deleted then.
     pub fn expires_in(self, time: Duration) -> Self {
         Self { message: self.message.map(|message| message.expires_in(time)), ..self }
     }
@@ -117,6 +176,27 @@ impl Sending {
     pub fn id(self, id: impl Into<String>) -> Self {
         Self { message: self.message.map(|message| message.id(id)), ..self }
     }
+
+    /// Sends the task with a record of its state, its progress and its result. The record stays for
+    /// the time `keep` after the task has ended.
+    ///
+    /// If the ID is known, the task is dropped, and the result follows the earlier one.
+    ///
+    /// # Errors
+    /// The time is zero, or the engine has no keys. See also [`Queue::send`].
+    #[compile_once]
+    pub async fn submit(self, keep: Duration) -> Result<Submitted, Error> {
+        let Self { tasks, message, .. } = self;
+        let message = with_record(message?, keep)?;
+        if !tasks.queue().guarantees().await?.supports(Feature::Peek) {
+            let message = "a record needs an engine with keys, and a broker has none";
+            return Err(Error::new(ErrorKind::Unsupported, message));
+        }
+
+        let is_new = tasks.queue().send_task(message.clone()).await?.stored > 0;
+        let tracker = Tracker::of_sent(&tasks.client, &tasks.name, &message, is_new).await?;
+        Ok(Submitted::new(&tasks.client, tracker))
+    }
 }
 
 impl IntoFuture for Sending {
@@ -124,14 +204,23 @@ impl IntoFuture for Sending {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { self.tasks.queue().send(self.message?).await })
+        Box::pin(async move { self.tasks.queue().send_task(self.message?).await })
     }
+}
+
+/// Gives a task its token, which is also its ID unless it has one.
+fn with_record(mut message: Message, keep: Duration) -> Result<Message, Error> {
+    if keep.is_zero() {
+        return Err(Error::new(ErrorKind::Input, "a record must stay for some time"));
+    }
+    let random_id = message.id.is_none().then(record::new_token);
+    message.id = message.id.or_else(|| random_id.clone());
+    message.body =
+        Extras { keep: Some(keep), random_id, ..Extras::default() }.add_to(&message.body)?;
+    Ok(message)
 }
 
 /// Returns the error for a task with a key and a subject. It would delete other tasks of that key.
 fn key_and_subject_error() -> Error {
-    Error::new(
-        althing_engine_api::ErrorKind::Input,
-        "a task has either a key or a subject to replace",
-    )
+    Error::new(ErrorKind::Input, "a task has either a key or a subject to replace")
 }

@@ -7,14 +7,16 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
-use althing_client::logging;
+use althing_client::{AsClient, logging};
 use althing_engine_api::backoff::Backoff;
 use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
 use althing_transaction::outbox::{self, Executor, Outbox, store_header};
 use althing_work::queue::Message;
 
-use super::{Sending, Tasks};
+use super::flow::Parcel;
+use super::tracking::{Handover, Tracker};
+use super::{Flow, Sending, Submitted, Tasks, with_record};
 
 /// The intervals at which a worker looks for an outbox that does not exist yet.
 const OUTBOX_SEARCH_PAUSES: Backoff =
@@ -49,11 +51,15 @@ impl Tasks {
     pub(crate) async fn send_within<E: Executor>(
         &self,
         transaction: E,
-        mut message: Message,
+        message: Message,
     ) -> Result<(), Error> {
+        outbox::send(transaction, &self.name, self.marked_for_relays(message)).await
+    }
+
+    fn marked_for_relays(&self, mut message: Message) -> Message {
         let store = self.client.url().and_then(store_header);
         message.headers.extend(store.map(|name| (name, String::new())));
-        outbox::send(transaction, &self.name, message).await
+        message
     }
 
     #[compile_once]
@@ -87,5 +93,56 @@ impl Sending {
     /// See [`outbox::send`].
     pub async fn within<E: Executor>(self, transaction: E) -> Result<(), Error> {
         self.tasks.send_within(transaction, self.message?).await
+    }
+
+    /// Like [`Self::within`]. It returns `false` if the outbox or the queue in the engine's database
+    /// has the ID. The queue then drops the task, unless the ID is free again at the commit.
+    ///
+    /// # Errors
+    /// See [`outbox::send`].
+    pub async fn is_new_within<E: Executor>(self, transaction: E) -> Result<bool, Error> {
+        let Self { tasks, message, .. } = self;
+        let message = message?;
+        let (_, is_known) = Handover::check_transaction(&tasks.client, &tasks.name, &message).await;
+        tasks.send_within(transaction, message).await.map(|()| !is_known)
+    }
+
+    /// Like [`Self::submit`], for a [transaction](Self::within).
+    ///
+    /// # Errors
+    /// The time is zero. See also [`outbox::send`].
+    pub async fn submit_within<E: Executor>(
+        self,
+        keep: Duration,
+        transaction: E,
+    ) -> Result<Submitted, Error> {
+        let Self { tasks, message, .. } = self;
+        let message = message?;
+        let (handover, _) = Handover::check_transaction(&tasks.client, &tasks.name, &message).await;
+
+        let message = with_record(message, keep)?;
+        let tracker = Tracker::of_message(&tasks.name, &message, &handover)?;
+        tasks.send_within(transaction, message).await?;
+        Ok(Submitted::new(&tasks.client, tracker))
+    }
+}
+
+impl Flow {
+    /// Like [`Self::submit`], so that the flow starts only if `transaction` commits.
+    ///
+    /// # Errors
+    /// See [`Self::submit`] and [`outbox::send`].
+    pub async fn submit_within<E: Executor>(
+        self,
+        althing: &impl AsClient,
+        mut transaction: E,
+    ) -> Result<Submitted, Error> {
+        let client = althing.as_client();
+        let prepared = self.prepare(client, true).await?;
+        for Parcel { queue, message } in prepared.parcels {
+            let message = Tasks::new(client, &queue).marked_for_relays(message);
+            outbox::send_borrowing(&mut transaction, &queue, message).await?;
+        }
+        Ok(Submitted::new(client, prepared.tracker))
     }
 }

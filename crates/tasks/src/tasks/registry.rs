@@ -10,9 +10,13 @@ use althing_engine_api::{Error, ErrorKind, clock};
 use althing_work::queue::operating::most_similar_name;
 use althing_work::queue::{Consumer, ConsumerBuilder, Delivery, KnownTasks, Policy};
 use althing_work::work::{Attempt, Consuming, Failure};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 
+use super::attempts::{Admission, Attempts, DeathHook, Obstacle, Special};
+use super::envelope::{Envelope, FIRST_VERSION};
+use super::followed::Followed;
 use super::format::UndecodedTask;
-use super::step;
 
 /// The start of the reason for which a worker leaves a task to others.
 pub(super) const UNKNOWN_TASK_REASON: &str = "the worker has no task";
@@ -24,6 +28,9 @@ const UNKNOWN_TASK_SPACING: Duration = Duration::from_millis(10);
 /// Maximum number of unknown names that a worker logs.
 const WARNED_NAMES_MAX: usize = 100;
 
+/// What a handler does in one attempt.
+type Work = BoxFuture<'static, Result<(), Failure>>;
+
 /// The known tasks by name, each with a value for its handler.
 #[derive(Debug)]
 pub struct Registry<T> {
@@ -34,6 +41,7 @@ pub struct Registry<T> {
 #[derive(Debug)]
 struct RegisteredTask<T> {
     rules: Policy,
+    version: u32,
     value: T,
 }
 
@@ -52,10 +60,12 @@ impl<T> Default for Registry<T> {
 
 impl<T: Clone + Send + Sync + 'static> Registry<T> {
     /// Adds a task. The settings that it lacks are those of the consumer.
-    pub fn add(&mut self, name: &str, rules: Policy, value: T) -> Result<(), Error> {
+    pub fn add(&mut self, name: &str, rules: Policy, version: u32, value: T) -> Result<(), Error> {
+        let version = version.max(FIRST_VERSION);
         let fault = if rules.attempts == Some(0) {
             "needs at least one attempt"
-        } else if self.tasks.insert(name.into(), RegisteredTask { rules, value }).is_some() {
+        } else if self.tasks.insert(name.into(), RegisteredTask { rules, version, value }).is_some()
+        {
             "has two handlers"
         } else {
             return Ok(());
@@ -80,60 +90,112 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
         consumer.set_known_tasks(KnownTasks {
             names: self.tasks.keys().cloned().collect(),
             name_in: |body| {
-                Some(serde_json::from_slice::<UndecodedTask<'_>>(body).ok()?.task.into())
+                Some(serde_json::from_slice::<UndecodedTask<'_>>(body).ok()?.name().into())
             },
+            records_expiry: Followed::is_followed,
         });
         Ok(consumer)
     }
 
     /// Runs the known tasks of each queue with `handler`, and leaves the others to other workers.
-    pub async fn run<F>(
+    pub async fn run(
         by_queue: BTreeMap<String, Self>,
         consuming: Consuming,
-        handler: impl Fn(T, Attempt) -> F + Send + Sync + 'static,
-    ) -> Result<(), Error>
-    where
-        F: Future<Output = Result<(), Failure>> + Send + 'static,
-    {
-        let admit =
-            move |delivery: &mut Delivery| by_queue[delivery.source().queue()].admit(delivery);
+        handler: impl Fn(T, Attempt) -> Work + Send + Sync + 'static,
+        on_death: Option<DeathHook>,
+    ) -> Result<(), Error> {
+        let attempts = Attempts::new(consuming.client(), on_death);
+        let admit = move |delivery: &mut Delivery| {
+            let (task, admission) = by_queue[delivery.source().queue()].admit(delivery)?;
+            let (special, concluder) = attempts.prepare(delivery, admission);
+            Ok(((task, special), concluder))
+        };
 
-        let client = consuming.client().clone();
+        let demand = consuming.demand();
         let handler = Arc::new(handler);
-        let run = move |task, attempt| {
+        let run = move |(task, special): (Option<T>, Option<Arc<Special>>), attempt| {
+            let Some(special) = special else { return start(&*handler, task, attempt) };
+
+            // The caller has asked for an attempt, and still waits if this one has no handler.
+            let demand = demand.clone();
+            let unused = scopeguard::guard((), move |()| {
+                demand.iter().for_each(|demand| demand.add_permits(1))
+            });
             let handler = handler.clone();
-            step::run_and_reply(&client, attempt, move |attempt| handler(task, attempt))
+            let start = move |attempt| {
+                scopeguard::ScopeGuard::into_inner(unused);
+                start(&*handler, task, attempt)
+            };
+            async move { special.run(attempt, start).await }.boxed()
         };
         consuming.run_with_admission(admit, run).await
     }
 
-    fn admit(&self, delivery: &mut Delivery) -> Result<T, Failure> {
-        let call: UndecodedTask<'_> = serde_json::from_slice(delivery.body())
-            .map_err(|_| Failure::reject("the message is no task"))?;
+    /// Returns the value of the task's handler, unless the delivery needs none.
+    fn admit(&self, delivery: &mut Delivery) -> Result<(Option<T>, Admission), Failure> {
+        let envelope = match Envelope::parse(delivery.body()) {
+            Ok(envelope) => envelope,
+            Err(error) => return Err(self.refuse_unreadable(delivery, &error)),
+        };
+        let is_followed = envelope.is_followed();
+        let version = envelope.version();
+        let has_expired = is_followed && delivery.message().has_expired();
 
-        let Some((name, task)) = self.tasks.get_key_value(&*call.task) else {
-            let name: Arc<str> = call.task[..call.task.floor_char_boundary(255)].into();
-            delivery.label_with_task(name.clone());
-            return Err(self.postpone_unknown(&name));
+        let known = self.tasks.get_key_value(envelope.name());
+        let Some((name, task)) = known.filter(|(_, task)| task.version >= version) else {
+            let name = bounded_name(envelope.name());
+            if envelope.start.is_some() || has_expired {
+                let obstacle = has_expired.then_some(Obstacle::Expired);
+                return Ok((None, Admission { task: name, is_followed, obstacle }));
+            }
+            let lack = known.map(|_| format!(" in version {version}"));
+            return Err(self.postpone_unknown(delivery, name, lack));
         };
 
         delivery.label_with_task(name.clone());
         delivery.set_fallback_policy(task.rules);
         // The engine counts crashes only against the most attempts that any task has.
-        if delivery.is_only_attempt() && delivery.attempt() > 1 {
-            return Err(Failure::reject("a worker has crashed during the only attempt"));
-        }
-        Ok(task.value.clone())
+        let obstacle = if delivery.is_only_attempt() && delivery.attempt() > 1 {
+            Some(Obstacle::CrashInOnlyAttempt)
+        } else if has_expired {
+            Some(Obstacle::Expired)
+        } else {
+            delivery.is_exhausted().then_some(Obstacle::Exhausted)
+        };
+        Ok((Some(task.value.clone()), Admission { task: name.clone(), is_followed, obstacle }))
     }
 
-    /// During a deploy, a newer worker knows the task.
-    fn postpone_unknown(&self, name: &str) -> Failure {
-        let near = most_similar_name(name, self.tasks.keys().map(|known| &**known));
-        let hint = near.map(|near| format!(" (it has `{near}`)")).unwrap_or_default();
+    /// A newer worker may know a part of a task that this one does not.
+    fn refuse_unreadable(&self, delivery: &mut Delivery, error: &serde_json::Error) -> Failure {
+        let Ok(call) = serde_json::from_slice::<UndecodedTask<'_>>(delivery.body()) else {
+            return Failure::reject("the message is no task");
+        };
+        let name = bounded_name(call.name());
+        let error = error.to_string();
+        let part = error.split(", expected").next().unwrap_or_default();
+        self.postpone_unknown(
+            delivery,
+            name,
+            Some(format!(" with this part: {}", bounded_name(part))),
+        )
+    }
+
+    /// During a deploy, a newer worker knows the task. `lack` says what this one misses of it.
+    fn postpone_unknown(
+        &self,
+        delivery: &mut Delivery,
+        name: Arc<str>,
+        lack: Option<String>,
+    ) -> Failure {
+        let hint = lack.unwrap_or_else(|| {
+            let near = most_similar_name(&name, self.tasks.keys().map(|known| &**known));
+            near.map(|near| format!(" (it has `{near}`)")).unwrap_or_default()
+        });
         let reason = format!("{UNKNOWN_TASK_REASON} `{}`{hint}", name.escape_debug());
+        delivery.label_with_task(name.clone());
 
         let mut unknown = self.unknown.lock();
-        if unknown.logged.len() < WARNED_NAMES_MAX && unknown.logged.insert(name.to_owned()) {
+        if unknown.logged.len() < WARNED_NAMES_MAX && unknown.logged.insert(name.to_string()) {
             logging::warn!("{reason}; such tasks wait for another worker");
         }
 
@@ -143,4 +205,12 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
         unknown.last_return = now + delay;
         Failure::postpone(delay, reason)
     }
+}
+
+fn start<T>(handler: &impl Fn(T, Attempt) -> Work, task: Option<T>, attempt: Attempt) -> Work {
+    handler(task.expect("only a delivery that starts no handler lacks one"), attempt)
+}
+
+fn bounded_name(name: &str) -> Arc<str> {
+    name[..name.floor_char_boundary(255)].into()
 }

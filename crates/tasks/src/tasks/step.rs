@@ -7,9 +7,11 @@ use althing_engine_api::support::planted::{Bug, planted};
 use althing_work::queue::retry::retry_transient_or_full;
 use althing_work::queue::rules::storable_reason;
 use althing_work::queue::{Message, Queue};
-use althing_work::work::{Attempt, Failure, FailureAction};
+use althing_work::work::{Failure, FailureAction, Outputs, Verdict};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+
+use super::stored::to_json;
 
 /// The queue from which the coordinators take their work.
 pub(crate) const TURNS_QUEUE: &str = "althing.saga-turns";
@@ -28,54 +30,32 @@ pub(crate) enum StepAnswer {
     Failed(String),
 }
 
-/// Runs `handler`. If the task is a step, its message is done once the reply is stored.
-pub(super) fn run_and_reply<F: Future<Output = Result<(), Failure>>, H: FnOnce(Attempt) -> F>(
+/// Sends the reply. Returns the verdict for the step's message, which is done once that is stored.
+pub(super) async fn reply(
     client: &Client,
-    mut attempt: Attempt,
-    handler: H,
-) -> impl Future<Output = Result<(), Failure>> + use<F, H> {
-    let ticket = attempt.message().headers.get(TICKET_HEADER).cloned();
-    if ticket.is_some() {
-        attempt.mark_as_saga_step();
-    }
-
-    let step = ticket.map(|ticket| (Queue::new(client, TURNS_QUEUE), ticket, attempt.clone()));
-    async move {
-        let result = handler(attempt).await;
-        match step {
-            Some((turns, ticket, attempt)) => {
-                Box::pin(send_reply(turns, ticket, attempt, result)).await
-            }
-            None => result,
-        }
-    }
-}
-
-async fn send_reply(
-    turns: Queue,
-    ticket: String,
-    attempt: Attempt,
-    result: Result<(), Failure>,
-) -> Result<(), Failure> {
-    let answer = match result {
+    ticket: &str,
+    outputs: &Outputs,
+    verdict: Verdict,
+) -> Verdict {
+    let answer = match &verdict.result {
         Ok(()) => {
-            let result = attempt.take_step_result();
+            let result = outputs.result.lock().take();
             StepAnswer::Done(result.filter(|json| json.get().len() <= RESULT_BYTES_MAX))
         }
-        // The worker gives an interrupted task back to its queue.
-        Err(failure) if attempt.interrupt().ending().is_some() => return Err(failure),
         Err(failure) => match failure.next_action() {
             FailureAction::Reject if planted(Bug::RefusalCountsAsDone) => StepAnswer::Done(None),
-            FailureAction::Reject => StepAnswer::Refused(storable_reason(&failure)),
-            FailureAction::Retry(_) => StepAnswer::Failed(storable_reason(&failure)),
-            FailureAction::Postpone(_) | FailureAction::Release => return Err(failure),
+            FailureAction::Reject => StepAnswer::Refused(storable_reason(failure)),
+            FailureAction::Retry(_) => StepAnswer::Failed(storable_reason(failure)),
+            FailureAction::Postpone(_) | FailureAction::Release => return verdict,
         },
     };
 
-    let body = serde_json::to_vec(&answer)?;
-    let message = Message::new(body).id(new_turn_id()).header(TICKET_HEADER, ticket);
-    retry_transient_or_full(|| turns.send(message.clone())).await?;
-    Ok(())
+    let turns = Queue::new(client, TURNS_QUEUE);
+    let message = Message::new(to_json(&answer)).id(new_turn_id()).header(TICKET_HEADER, ticket);
+    let result = retry_transient_or_full(|| turns.send(message.clone())).await;
+    // The coordinator finds the message missing, and decides on another attempt.
+    let is_death = result.is_err();
+    Verdict { result: result.map(drop).map_err(Failure::reject_error), is_death }
 }
 
 /// Returns an ID for a message of [`TURNS_QUEUE`].

@@ -35,7 +35,17 @@ pub async fn send<E: Executor>(
     queue: &str,
     message: impl Into<Message>,
 ) -> Result<(), Error> {
-    let row = NewRow::new(queue, message.into())?;
+    send_borrowing(&mut transaction, queue, message.into()).await
+}
+
+/// Like [`send`], for one of several messages.
+#[doc(hidden)]
+pub async fn send_borrowing<E: Executor>(
+    transaction: &mut E,
+    queue: &str,
+    message: Message,
+) -> Result<(), Error> {
+    let row = NewRow::new(queue, message)?;
     transaction.execute(NewRow::insert_sql(E::DIALECT), &row.parameters()).await.map(drop)
 }
 

@@ -34,6 +34,9 @@ const PRIORITY_CLAIM_TIMINGS: (Duration, Duration) =
 const GROUP_DELETION_WAIT: Duration = Duration::from_secs(1);
 /// A claim that comes before its turn books a later one, so a consumer aims this much too late.
 const TURN_MARGIN: Duration = Duration::from_millis(1);
+/// The deliveries of a task beyond its last attempt, after which the engine makes it dead. A worker
+/// can crash for another message while it records the death.
+const DELIVERIES_FOR_DEATH: u32 = 3;
 /// How long a consumer may pass on the turns that expired messages have taken.
 const SPARE_TURN_LIFETIME: Duration = Duration::from_secs(1);
 
@@ -87,7 +90,7 @@ impl Claimer {
         }
 
         let (rules, isolates) =
-            self.inventory.update_without_waking(|state| (state.rules, must_isolate(state)));
+            self.inventory.update_without_waking(|state| (state.rules, state.must_isolate()));
         let attempts_max = self.claim_options(rules, isolates).attempts_max;
         let settings = ConsumerSettings { attempts_max, ..settings.clone() };
 
@@ -124,7 +127,7 @@ impl Claimer {
             self.wait_for_rate_limit().await;
 
             let demand = |state: &mut State| {
-                let is_outdated = is_stale || must_isolate(state) != *isolates;
+                let is_outdated = is_stale || state.must_isolate() != *isolates;
                 match (state.is_closed, is_outdated && state.holds.is_empty()) {
                     (true, _) => None,
                     (false, true) => Some(NextAction::Subscribe),
@@ -244,15 +247,17 @@ impl Claimer {
 
     /// Ends the messages that have expired, and returns their number.
     fn remove_expired(&self, messages: &mut Vec<Claimed>, term: Term) -> usize {
-        let mut count = 0;
-        for Claimed { message, receipt, .. } in
-            messages.extract_if(.., |claimed| claimed.message.has_expired())
-        {
+        let count = messages.iter().filter(|claimed| claimed.message.has_expired()).count();
+        let is_dropped = |claimed: &mut Claimed| {
+            let message = &claimed.message;
+            count > 0
+                && self.inventory.update_without_waking(|state| state.drops_as_expired(message))
+        };
+        for Claimed { message, receipt, .. } in messages.extract_if(.., is_dropped) {
             let queue = &self.inventory.name;
             logging::warn!(%queue, id = message.id.as_deref(), "a message has expired");
             self.inventory
                 .update(|state| state.settle_unstarted(receipt, term, OutcomeKind::Expired));
-            count += 1;
         }
         count
     }
@@ -316,7 +321,10 @@ impl Claimer {
 
     fn claim_options(&self, rules: ConsumerRules, isolates: bool) -> ClaimOptions {
         let mut options = ClaimOptions::new(&self.inventory.settings);
-        options.attempts_max = rules.attempts_max.saturating_add(isolates.into());
+        let last_start =
+            self.inventory.update_without_waking(|state| self.inventory.last_start(state));
+        let extra = u32::from(isolates) + last_start.map_or(0, |_| DELIVERIES_FOR_DEATH);
+        options.attempts_max = rules.attempts_max.saturating_add(extra);
         (options.running_max, options.poll) = (rules.running_max, self.poll);
         options.running_max.take_if(|_| planted(Bug::IgnoresRunningLimit));
         options.pace = rules.pace();
@@ -377,9 +385,4 @@ fn wait_for_more(engine: &dyn Subscription, options: ClaimOptions) -> Option<Box
     // An operator can raise the rate, or end the pause.
     let longest = SAFETY_POLL.max(options.poll.unwrap_or_default());
     Some(sleep(turn.min(longest) + TURN_MARGIN).boxed())
-}
-
-/// A message with only one attempt must not start twice, so it gets no extra attempt alone.
-const fn must_isolate(state: &State) -> bool {
-    state.wants_isolation && state.rules.attempts_max > 1
 }

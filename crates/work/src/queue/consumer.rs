@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::inventory::{ConsumerState, KnownTasks, State};
-use super::{Delivery, GroupReport};
+use super::{Delivery, GroupReport, Queue};
 
 /// Maximum time that [`Consumer::close`] waits for the engine.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -154,6 +154,17 @@ impl Consumer {
                 && let Some(counts) = self.client.queues().await?.counts(&inventory.name).await?
                 && (counts.ready > 0 || inventory.update_without_waking(is_busy))
             {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns whether a task for it is in the outbox, or has left that since its last claim.
+    pub(crate) async fn has_unrelayed(&self) -> Result<bool, Error> {
+        for inventory in &self.inventories {
+            let queue = Queue::new(&self.client, inventory.name.queue());
+            if queue.has_unrelayed().await? || queue.has_startable().await? {
                 return Ok(true);
             }
         }

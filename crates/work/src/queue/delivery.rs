@@ -30,6 +30,8 @@ pub struct Delivery {
     /// `None` once the outcome is queued.
     pub(crate) hold: Option<Arc<MessageLease>>,
     rules: ConsumerRules,
+    /// See [`ConsumerState::last_start`].
+    last_start: Option<u32>,
     received: Duration,
     releases_on_drop: bool,
     kind: OutcomeKind,
@@ -52,12 +54,14 @@ impl Delivery {
         claimed: Claimed,
         hold: Arc<MessageLease>,
         rules: ConsumerRules,
+        last_start: Option<u32>,
     ) -> Self {
         let mut delivery = Self {
             inventory,
             claimed,
             hold: Some(hold),
             rules: ConsumerRules { time_limit: None, ..rules },
+            last_start,
             received: clock::now(),
             releases_on_drop: false,
             kind: OutcomeKind::Counted,
@@ -159,13 +163,14 @@ impl Delivery {
     /// Reports a failed attempt. The message returns after the back-off. After the last attempt it
     /// is dead with this reason.
     pub fn retry(self, reason: impl fmt::Display) -> Settled {
-        let delay = self.rules.backoff_after_attempt(self.attempt());
-        self.retry_after(delay, reason)
+        let delay = self.retry_delay(None);
+        self.fail(delay, reason)
     }
 
     /// Like [`Delivery::retry`], with this delay instead of the back-off.
-    pub fn retry_after(mut self, delay: Duration, reason: impl fmt::Display) -> Settled {
-        self.settle_with(|delivery| delivery.record_failure(Some(delay), &reason))
+    pub fn retry_after(self, delay: Duration, reason: impl fmt::Display) -> Settled {
+        let delay = self.retry_delay(Some(delay));
+        self.fail(delay, reason)
     }
 
     /// Gives the message back after `delay`, without counting an attempt. It keeps blocking its
@@ -187,8 +192,8 @@ impl Delivery {
     }
 
     /// Makes the message dead now, because another attempt cannot succeed.
-    pub fn reject(mut self, reason: impl fmt::Display) -> Settled {
-        self.settle_with(|delivery| delivery.record_failure(None, &reason))
+    pub fn reject(self, reason: impl fmt::Display) -> Settled {
+        self.fail(None, reason)
     }
 
     /// Gives the message back without counting an attempt, for example during a shutdown.
@@ -208,7 +213,9 @@ impl Delivery {
         let attempt = self.attempt();
         logging::warn!(%queue, id, attempt, "an attempt has lost its lease, or was cancelled");
 
-        let delay = (!self.is_last_attempt()).then_some(Duration::ZERO);
+        // A task dies only where a worker records that.
+        let returns = !self.is_last_attempt() || self.last_start.is_some();
+        let delay = returns.then_some(Duration::ZERO);
         let failure =
             FailedAttempt { id: None, attempt, reason: &"the consumer lost its lease", delay };
         self.settle_with(|_| failure.log_and_build_outcome(None))
@@ -285,17 +292,48 @@ impl Delivery {
         self.rules.attempts_max == 1
     }
 
+    /// Returns whether the task has used all its attempts before this delivery.
+    #[doc(hidden)]
+    pub fn is_exhausted(&self) -> bool {
+        self.last_start.is_some_and(|last| self.attempt() > last)
+    }
+
+    /// Returns whether the consumer deletes the message as expired, without its worker.
+    pub(crate) fn is_dropped_as_expired(&self) -> bool {
+        let message = self.message();
+        message.has_expired()
+            && self.inventory.update_without_waking(|state| state.drops_as_expired(message))
+    }
+
+    /// Deletes the message, because it has expired.
+    pub(crate) fn expire(mut self) -> Settled {
+        let queue = self.source();
+        logging::warn!(%queue, id = self.message().id.as_deref(), "a message has expired");
+        self.kind = OutcomeKind::Expired;
+        self.settle_with(|_| Outcome::Release)
+    }
+
+    /// Returns the time until the next attempt if this one fails, or `None` if the message is dead
+    /// then. `chosen` replaces the back-off.
+    pub(crate) fn retry_delay(&self, chosen: Option<Duration>) -> Option<Duration> {
+        let delay = chosen.unwrap_or_else(|| self.rules.backoff_after_attempt(self.attempt()));
+        self.can_retry_in(delay).then_some(delay)
+    }
+
+    /// Reports a failed attempt, with the result of [`Self::retry_delay`].
+    pub(crate) fn fail(mut self, delay: Option<Duration>, reason: impl fmt::Display) -> Settled {
+        self.settle_with(|delivery| delivery.record_failure(delay, &reason))
+    }
+
     /// Stores the record of this attempt with its message.
     pub(crate) fn queue_attempt_record(&self, error: Option<&dyn fmt::Display>) {
         if !self.inventory.reports_failures {
             return;
         }
 
-        let AttemptLabels { task, machine, detail } = &self.labels;
-        let machine = machine.as_deref().map_or_else(crate::machine::host_name, str::to_owned);
-        let worker = format!("{machine}:{}", std::process::id());
+        let AttemptLabels { task, detail, .. } = &self.labels;
         let start = clock::system_time() - clock::since(self.received);
-        let mut record = AttemptRecord::new(self.attempt(), worker, start);
+        let mut record = AttemptRecord::new(self.attempt(), self.worker_name(), start);
         record.task = task.as_deref().map(str::to_owned);
         record.time_limit = self.rules.time_limit;
         record.error = error.map(|error| match detail {
@@ -309,7 +347,6 @@ impl Delivery {
     fn record_failure(&self, delay: Option<Duration>, reason: &dyn fmt::Display) -> Outcome {
         self.queue_attempt_record(Some(reason));
         let id = self.message().id.as_deref();
-        let delay = delay.filter(|delay| self.can_retry_in(*delay));
         let queue = self.inventory.reports_failures.then_some(&self.inventory.name);
         FailedAttempt { id, attempt: self.attempt(), reason, delay }.log_and_build_outcome(queue)
     }
@@ -347,6 +384,14 @@ impl Delivery {
         Settled(receiver)
     }
 
+    /// Returns `MACHINE:PID`.
+    #[doc(hidden)]
+    pub fn worker_name(&self) -> String {
+        let machine = self.labels.machine.as_deref();
+        let machine = machine.map_or_else(crate::machine::host_name, str::to_owned);
+        format!("{machine}:{}", std::process::id())
+    }
+
     /// Names the task in the records and metrics of this attempt.
     #[doc(hidden)]
     pub fn label_with_task(&mut self, name: Arc<str>) {
@@ -358,13 +403,14 @@ impl Drop for Delivery {
     fn drop(&mut self) {
         let outcome =
             |delivery: &Self| match delivery.rules.time_limit.filter(|_| delivery.is_overdue()) {
-                Some(limit) => delivery.record_failure(
-                    Some(delivery.rules.backoff_after_attempt(delivery.attempt())),
-                    &overdue_reason(limit),
-                ),
+                Some(limit) => {
+                    delivery.record_failure(delivery.retry_delay(None), &overdue_reason(limit))
+                }
                 None if delivery.releases_on_drop => Outcome::Release,
-                None => delivery
-                    .record_failure(Some(Duration::ZERO), &"the consumer dropped the message"),
+                None => delivery.record_failure(
+                    delivery.retry_delay(Some(Duration::ZERO)),
+                    &"the consumer dropped the message",
+                ),
             };
         if self.hold.is_some() {
             self.settle_with(outcome).detach();

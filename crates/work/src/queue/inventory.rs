@@ -33,7 +33,8 @@ use tokio::sync::{Notify, oneshot};
 use super::Delivery;
 use super::deadlines::Deadlines;
 use super::engine::{
-    AttemptRecord, Claimed, ConsumerSettings, GroupName, Outcome, QueueGuarantees, Receipt,
+    AttemptRecord, Claimed, ConsumerSettings, Feature, GroupName, Message, Outcome,
+    QueueGuarantees, Receipt,
 };
 use super::hold::MessageLease;
 use super::progress::Mark;
@@ -137,6 +138,8 @@ pub struct KnownTasks {
     pub names: BTreeSet<Arc<str>>,
     /// Returns the name of the task in the body of a message.
     pub name_in: fn(&[u8]) -> Option<Arc<str>>,
+    /// Returns whether the worker must record the expiry of the task in this body.
+    pub records_expiry: fn(&[u8]) -> bool,
 }
 
 /// Why a consumer claims nothing until it holds nothing.
@@ -199,12 +202,20 @@ impl ConsumerState {
             if must_claim || taken.is_some() && state.has_background_work() {
                 self.changed.notify_waiters();
             }
-            taken.map(|taken| (taken, state.rules))
+            taken.map(|taken| (taken, state.rules, self.last_start(state)))
         });
 
-        let (taken, rules) = taken.await;
+        let (taken, rules, last_start) = taken.await;
         let BufferedMessage { claimed, hold, .. } = taken?;
-        Ok(Delivery::new(self.clone(), claimed, hold, rules))
+        Ok(Delivery::new(self.clone(), claimed, hold, rules, last_start))
+    }
+
+    /// Returns the number of the last attempt that may start, if later ones are delivered too. A
+    /// worker of tasks gets those in order to record the death, which the engine would not tell.
+    pub(super) fn last_start(&self, state: &State) -> Option<u32> {
+        let records_deaths =
+            state.known_tasks.is_some() && self.guarantees.supports(Feature::Control);
+        records_deaths.then(|| state.rules.attempts_max.saturating_add(state.must_isolate().into()))
     }
 
     /// Returns whether a queue of lower priority may have the turn.
@@ -290,12 +301,23 @@ impl State {
         while self.unreleased_last_attempts.is_empty()
             && let Some(buffered) = self.buffer.pop_front()
         {
-            if buffered.hold.is_valid() && !buffered.claimed.message.has_expired() {
+            if buffered.hold.is_valid() && !self.drops_as_expired(&buffered.claimed.message) {
                 return Some(Ok(buffered));
             }
             self.release(buffered);
         }
         self.error.take().map(Err)
+    }
+
+    /// Returns whether the message has expired, and no worker needs to learn of that.
+    pub(super) fn drops_as_expired(&self, message: &Message) -> bool {
+        let is_recorded = |tasks: &KnownTasks| (tasks.records_expiry)(&message.body);
+        message.has_expired() && !self.known_tasks.as_ref().is_some_and(is_recorded)
+    }
+
+    /// A message with only one attempt must not start twice, so it gets no extra attempt alone.
+    pub(super) const fn must_isolate(&self) -> bool {
+        self.wants_isolation && self.rules.attempts_max > 1
     }
 
     /// Returns the result for a receiver whose time is over: the present outage, or `Ok` if the
@@ -399,15 +421,15 @@ impl State {
     /// Returns whether a message is beyond its last attempt. An unknown task does not count: the
     /// workers that know it can allow more attempts.
     pub(super) fn any_past_last_attempt(&self, messages: &[Claimed], attempts_max: u32) -> bool {
-        let is_known = |body: &[u8]| match &self.known_tasks {
-            Some(KnownTasks { names, name_in }) => {
-                name_in(body).is_some_and(|name| names.contains(&name))
+        let must_run_alone = |Claimed { attempt, message, .. }: &Claimed| match &self.known_tasks {
+            // A later delivery of a task only records its death.
+            Some(KnownTasks { names, name_in, .. }) => {
+                attempt.checked_sub(attempts_max) == Some(1)
+                    && name_in(&message.body).is_some_and(|name| names.contains(&name))
             }
-            None => true,
+            None => *attempt > attempts_max,
         };
-        messages
-            .iter()
-            .any(|claimed| claimed.attempt > attempts_max && is_known(&claimed.message.body))
+        messages.iter().any(must_run_alone)
     }
 
     /// Gives back the messages that have waited too long for a receiver.

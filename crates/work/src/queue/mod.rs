@@ -21,6 +21,7 @@ pub mod retry;
 pub mod rules;
 mod tasks;
 pub mod telemetry;
+mod unrelayed;
 
 use std::sync::Arc;
 

@@ -6,9 +6,11 @@ use std::time::Duration;
 use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
 use futures_util::{Stream, TryStreamExt as _, stream};
+use tokio::time::sleep;
 
 use super::engine::BATCH_MESSAGES_MAX;
 use super::rules::ConsumerRules;
+use super::unrelayed::RELAY_TIME;
 use super::{Control, Feature, Found, GroupName, Message, Peeked, Policy, Queue, Stage, Status};
 
 impl Queue {
@@ -136,17 +138,25 @@ impl Queue {
     /// Deletes the unfinished or dead message with this ID, and counts it as purged. Returns
     /// whether there was one. Its holder [loses](super::Delivery::lost) it at the next renewal.
     ///
+    /// It also deletes a task that is still in the outbox of the engine's database.
+    ///
     /// # Errors
     /// No message can have this ID, or the engine is a broker. See also [`Queue::check_exists`].
     #[compile_once]
     pub async fn cancel(&self, id: &str) -> Result<bool, Error> {
         Message::validate_id(id)?;
         let (queues, name) = self.open_requiring(Feature::Cancel).await?;
+        // A task moves from the outbox to the queue, so this order cannot miss it.
+        let was_unrelayed = self.withdraw_unrelayed(id).await?;
         if queues.cancel(name, id).await? {
-            Ok(true)
-        } else {
-            self.check_exists().await.map(|()| false)
+            return Ok(true);
         }
+        if !was_unrelayed {
+            return self.check_exists().await.map(|()| false);
+        }
+
+        sleep(RELAY_TIME).await;
+        queues.cancel(name, id).await.map(|_| true)
     }
 
     /// Keeps all consumers of the group from claiming messages. They finish those that they hold,

@@ -6,24 +6,26 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing_client::{Client, logging};
+use althing_client::Client;
 use althing_engine_api::Error;
 use futures_util::StreamExt as _;
 use futures_util::stream::{BoxStream, try_unfold};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
-use super::failure::FailureAction;
+use super::ending::{self, BATCHED_CONCLUSIONS_MAX, EndedAttempt};
 use super::roster::Source;
-use super::run::{AttemptEnd, AttemptLimits, SourceRunner, drained_error, spawn_aborting_on_drop};
-use super::{Attempt, Ending, Failure, Interrupt, Worker};
+use super::run::{AttemptLimits, SourceRunner, drained_error, spawn_aborting_on_drop};
+use super::{Attempt, Concluder, Failure, Interrupt, Worker};
 use crate::queue::retry::RecentDenials;
-use crate::queue::{Consumer, Delivery, Settled};
+use crate::queue::{Consumer, Delivery};
 
 /// An attempt leaves a record once it has run this long.
 const LONG_ATTEMPT_THRESHOLD: Duration = Duration::from_secs(5);
 /// The least time between two counts of the messages that a rate holds back.
 const BACKLOG_CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// How long an idle worker waits for a message before it looks at the outbox again.
+const OUTBOX_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A worker and the consumer that feeds it. [`Worker::consume`] creates it.
 #[derive(Debug)]
@@ -40,6 +42,8 @@ pub struct Consuming {
 struct IntakeRules {
     idle_max: Option<Duration>,
     demand: Option<Arc<Semaphore>>,
+    /// Whether it is not idle while the outbox has a task for it.
+    awaits_outbox: bool,
 }
 
 /// A message with a slot, and with what its admission has found.
@@ -75,6 +79,19 @@ impl Consuming {
         self
     }
 
+    /// Returns what [`Self::on_demand`] has set.
+    #[doc(hidden)]
+    pub fn demand(&self) -> Option<Arc<Semaphore>> {
+        self.intake.demand.clone()
+    }
+
+    /// Makes [`Self::until_idle`] also wait for the tasks in the outbox, which the caller relays.
+    #[doc(hidden)]
+    pub const fn await_outbox(mut self) -> Self {
+        self.intake.awaits_outbox = true;
+        self
+    }
+
     /// Runs `handler` as one Tokio task for each message, until the worker stops or is drained.
     /// Then it closes the consumer. `Ok` completes a message, and a panic fails its attempt.
     ///
@@ -89,14 +106,14 @@ impl Consuming {
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
-        self.run_with_admission(|_| Ok(()), move |(), attempt| handler(attempt)).await
+        self.run_with_admission(|_| Ok(((), None)), move |(), attempt| handler(attempt)).await
     }
 
     /// Like [`Self::run`]. A message for which `admit` fails ends that way, without its handler.
     #[doc(hidden)]
     pub async fn run_with_admission<T: Send + 'static, F>(
         self,
-        admit: impl Fn(&mut Delivery) -> Result<T, Failure> + Send + Sync + 'static,
+        admit: impl Fn(&mut Delivery) -> Result<(T, Option<Concluder>), Failure> + Send + Sync + 'static,
         handler: impl Fn(T, Attempt) -> F + Send + Sync + 'static,
     ) -> Result<(), Error>
     where
@@ -105,7 +122,7 @@ impl Consuming {
         let Self { worker, consumer, intake, confirms } = self;
         let run = runner(&worker, &consumer);
 
-        let handler = Arc::new(handler);
+        let handler = Arc::new((handler, Semaphore::new(BATCHED_CONCLUSIONS_MAX)));
         let start = |offer| {
             spawn_aborting_on_drop(run_attempt(run.clone(), offer, handler.clone(), confirms))
         };
@@ -175,10 +192,12 @@ fn runner(worker: &Worker, consumer: &Consumer) -> Arc<SourceRunner> {
 
 async fn run_attempt<T, F: Future<Output = Result<(), Failure>>>(
     run: Arc<SourceRunner>,
-    AdmittedMessage { mut delivery, slot, admitted }: AdmittedMessage<T>,
-    handler: Arc<impl Fn(T, Attempt) -> F>,
+    offer: AdmittedMessage<(T, Option<Concluder>)>,
+    shared: Arc<(impl Fn(T, Attempt) -> F, Semaphore)>,
     confirms: bool,
 ) -> Result<(), Error> {
+    let AdmittedMessage { mut delivery, slot, admitted: (admitted, concluder) } = offer;
+    let (handler, room) = &*shared;
     let interrupt = Interrupt::default();
     let _closing = interrupt.close_on_drop();
 
@@ -187,8 +206,8 @@ async fn run_attempt<T, F: Future<Output = Result<(), Failure>>>(
     let work = async { handler(admitted, attempt).await };
     let finish = run.supervise(attempt_limits(&delivery), &interrupt, span, work).await;
 
-    store_outcome(&run, delivery, finish, confirms).await;
-    drop(slot);
+    let concluder = concluder.map(|concluder| (concluder, room));
+    EndedAttempt { run: &run, delivery, slot, confirms }.end(finish, concluder).await;
     Ok(())
 }
 
@@ -200,8 +219,7 @@ async fn run_borrowed_attempt<E: fmt::Display>(
     let interrupt = Interrupt::default();
     let work = async { handler(&delivery).await.map_err(Failure::retry) };
     let finish = run.supervise(attempt_limits(&delivery), &interrupt, delivery.span(), work).await;
-    store_outcome(run, delivery, finish, false).await;
-    drop(slot);
+    EndedAttempt { run, delivery, slot, confirms: false }.end(finish, None).await;
     Ok(())
 }
 
@@ -214,68 +232,6 @@ fn attempt_limits(delivery: &Delivery) -> AttemptLimits<impl Future<Output = Dur
         delivery.lease_lost().await
     };
     AttemptLimits { lost, deadline: delivery.deadline() }
-}
-
-/// Stores the outcome. A message with only one attempt waits until it is stored, because a crash in
-/// the next handler would otherwise make it dead.
-async fn store_outcome(
-    run: &SourceRunner,
-    delivery: Delivery,
-    finish: AttemptEnd<(), Failure>,
-    confirms: bool,
-) {
-    let note = |failure| run.activity.outcomes.add(&delivery, failure);
-    match &finish {
-        AttemptEnd::Returned(Ok(())) => note(None),
-        AttemptEnd::Returned(Err(Failure {
-            next: FailureAction::Retry(_) | FailureAction::Reject,
-            reason,
-            ..
-        }))
-        | AttemptEnd::Panicked(reason) => note(Some(reason)),
-        AttemptEnd::Interrupted(Ending::TimeLimit, _) => note(Some("it exceeded its time limit")),
-        _ => {}
-    }
-
-    let must_confirm = confirms || delivery.is_only_attempt();
-    if must_confirm && !matches!(finish, AttemptEnd::Interrupted(Ending::Lost, _)) {
-        let id = delivery.message().id.clone();
-        tokio::select! {
-            // Closing the consumer waits a bounded time for it.
-            () = run.interrupted() => {}
-            stored = settle(delivery, finish) => if let Err(error) = stored {
-                logging::warn!(id, error = error.message(), "an outcome may not be stored");
-            },
-        }
-    } else {
-        settle(delivery, finish).detach();
-    }
-}
-
-fn settle(delivery: Delivery, finish: AttemptEnd<(), Failure>) -> Settled {
-    match finish {
-        AttemptEnd::Returned(Ok(())) => delivery.done(),
-        AttemptEnd::Returned(Err(failure)) => settle_failure(delivery, failure),
-        AttemptEnd::Panicked(message) => delivery.retry(format!("the handler panicked: {message}")),
-        AttemptEnd::Interrupted(Ending::Stop, _) => delivery.release(),
-        AttemptEnd::Interrupted(Ending::TimeLimit, Some(failure)) => {
-            settle_failure(delivery, Failure { next: FailureAction::Retry(None), ..failure })
-        }
-        AttemptEnd::Interrupted(Ending::TimeLimit | Ending::Lost, _) => delivery.give_up(),
-    }
-}
-
-fn settle_failure(mut delivery: Delivery, failure: Failure) -> Settled {
-    let Failure { next, reason, detail, pauses_queue } = failure;
-    delivery.labels.detail = detail;
-    match next {
-        FailureAction::Retry(None) => delivery.retry(reason),
-        FailureAction::Retry(Some(delay)) => delivery.retry_after(delay, reason),
-        FailureAction::Reject => delivery.reject(reason),
-        FailureAction::Postpone(delay) if pauses_queue => delivery.pause_queue(delay, reason),
-        FailureAction::Postpone(delay) => delivery.postpone(delay, reason),
-        FailureAction::Release => delivery.release(),
-    }
 }
 
 fn admitted_messages<'a, T: Send + 'static>(
@@ -330,13 +286,13 @@ impl<A> MessageSource<'_, A> {
                         continue;
                     };
                     // It can expire while it waits for the slot. The next claim deletes it.
-                    if delivery.message().has_expired() {
+                    if delivery.is_dropped_as_expired() {
                         continue;
                     }
                     delivery.allow_cleanup(self.worker.cleanup);
                     return Ok(Some(AdmittedMessage { delivery, slot, admitted }));
                 }
-                Err(failure) => settle_failure(delivery, failure).detach(),
+                Err(failure) => ending::refuse(delivery, failure),
             }
         }
     }
@@ -347,19 +303,26 @@ impl<A> MessageSource<'_, A> {
             return self.consumer.receive().await.map(Some);
         };
         loop {
-            let received = tokio::select! {
+            tokio::select! {
                 biased;
-                delivery = self.consumer.receive() => Some(delivery?),
-                () = self.consumer.wait_until_nothing_held() => {
-                    self.consumer.receive_within(idle_max).await?
-                }
-            };
+                delivery = self.consumer.receive() => return delivery.map(Some),
+                () = self.consumer.wait_until_nothing_held() => {}
+            }
 
+            let received = self.consumer.receive_within(idle_max).await?;
+            if received.is_none() && self.is_fed_by_outbox().await? {
+                idle_max = idle_max.max(OUTBOX_CHECK_INTERVAL);
+                continue;
+            }
             if received.is_some() || !self.consumer.is_rate_limited().await? {
                 return Ok(received);
             }
             idle_max = idle_max.max(BACKLOG_CHECK_INTERVAL_MIN);
         }
+    }
+
+    async fn is_fed_by_outbox(&self) -> Result<bool, Error> {
+        Ok(self.intake.awaits_outbox && self.consumer.has_unrelayed().await?)
     }
 }
 

@@ -4,10 +4,12 @@
 
 mod attempt;
 mod consuming;
+mod ending;
 mod failure;
 mod interrupt;
 mod metrics;
 mod outcomes;
+mod outputs;
 mod pausing;
 pub mod roster;
 mod run;
@@ -18,8 +20,10 @@ use std::time::Duration;
 
 pub use attempt::Attempt;
 pub use consuming::Consuming;
+pub use ending::{Concluder, Conclusion, Verdict};
 pub use failure::{Failure, FailureAction};
 pub use interrupt::{Ending, Interrupt};
+pub use outputs::Outputs;
 #[cfg(feature = "schedules")]
 pub(crate) use run::drained_error;
 #[cfg(any(feature = "jobs", feature = "schedules"))]

@@ -13,7 +13,7 @@ from .._database import Build, execute, execute_async
 from .._url import DatabaseUrl
 from ..aio import _loop
 from ..records import Duration, Message
-from ..tasks._transport import insertion, with_headers
+from ..tasks._transport import enter_hooks, insertion
 from ._step import Step, seconds
 
 
@@ -121,10 +121,10 @@ def _plan(
     """Yields the JSON within the hooks of a send, which add the trace."""
     own = {name.lower(): value for name, value in (headers or {}).items()}
     with ExitStack() as hooks:
-        [carrier] = with_headers(hooks, "saga", "sagas", [Message(b"", headers=own)])
+        added = enter_hooks(hooks, "saga", "sagas")
         plan = {
             "steps": [step._fields(index) for index, step in enumerate(steps)],
-            "headers": dict(carrier.headers),
+            "headers": added | own,
             "timeout_seconds": None if undo_after is None else math.ceil(seconds(undo_after)),
         }
         yield _exact_json.encode(plan)

@@ -9,17 +9,20 @@ from ._sending import Sender
 # isort: split
 from . import _integrations
 from ._attempt import Attempt, Retry, current
+from ._deaths import DeadTask, on_dead
 from ._declaring import Task, Tasks
 from ._flows import Flow, Step, chain, group
 from ._hooks import Outgoing, around_async_attempt, around_attempt, around_process, around_send
-from ._results import Submitted
+from ._results import Status, Submitted
 
 __all__ = [
     "Attempt",
+    "DeadTask",
     "Flow",
     "Outgoing",
     "Retry",
     "Sender",
+    "Status",
     "Step",
     "Submitted",
     "Task",
@@ -31,6 +34,7 @@ __all__ = [
     "chain",
     "current",
     "group",
+    "on_dead",
 ]
 
 _integrations.install()

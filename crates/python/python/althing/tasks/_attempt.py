@@ -57,12 +57,10 @@ class Attempt(DeliveryBase):
         self._attempt = native
         self._queue = queue
         self._choice: Literal["done", "again", "dead"] | None = None
-        self._reason = ""
         self.message = native.message
         self.body = self.message.body
         call = json.loads(self.body.decode())
-        self._task = tasks[call["task"]]
-        self._sequel = call.get("sequel")
+        self._task = tasks[call.get("name", call["task"])]
         self._operation = self.message.headers.get("althing-operation")
         """Only a step of a saga has one."""
         if self._operation:
@@ -104,22 +102,26 @@ class Attempt(DeliveryBase):
         retried = (Retry, TimeLimitExceeded, self._task._rules.retry_on)
         return self.is_last or isinstance(error, Refused) or not isinstance(error, retried)
 
+    def set_progress(self, progress: object) -> None:
+        """Puts plain JSON into the record of the task or its flow, without waiting for that."""
+        self._attempt.set_progress(json.dumps(progress, allow_nan=False))
+
     def done(self) -> None:
         """Completes the task."""
-        self._attempt.done()
+        # Its result is still to come.
+        if self._operation or not self._attempt.takes_result:
+            self._attempt.done()
         self._choice = "done"
 
     def retry(self, reason: str, *, delay: Duration | None = None) -> None:
         """Fails the attempt. `delay` replaces the back-off."""
-        self._attempt.retry(printable(reason), delay, None)
+        self._attempt.retry(printable(reason), delay, None, None)
         self._choice = "dead" if self.is_last else "again"
-        self._reason = reason
 
     def reject(self, reason: str) -> None:
         """Makes the task dead now, because another attempt cannot succeed."""
-        self._attempt.reject(printable(reason), None)
+        self._attempt.reject(printable(reason), None, None)
         self._choice = "dead"
-        self._reason = reason
 
     def postpone(self, reason: str, *, delay: Duration) -> None:
         """Runs the task again after `delay`, without counting this attempt."""

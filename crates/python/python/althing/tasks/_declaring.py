@@ -10,7 +10,6 @@ from typing import Any, Generic, ParamSpec, TypedDict, TypeVar, Unpack, overload
 from .. import _althing
 from .._base import Consuming, LazySession
 from .._callables import refuse_generator
-from .._keys import Keys
 from .._names import module_of
 from .._queue import Queue
 from .._url import DatabaseUrl
@@ -18,7 +17,7 @@ from ..errors import InvalidInput
 from ..records import Duration, Message, Policy
 from . import Sender
 from ._local import declared, run_all
-from ._results import seconds
+from ._results import Submitted, seconds
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -88,6 +87,7 @@ class Tasks:
         expires: Duration | None = None,
         queue: str | None = None,
         keep_result: Duration | None = None,
+        version: int = 1,
         cron: str | None = None,
         zone: str = "UTC",
         overlap: bool = False,
@@ -103,7 +103,9 @@ class Tasks:
             retry_on: The exceptions after which it runs again. Any other makes it dead at once.
             expires: The time from sending after which no attempt starts.
             queue: Its queue, instead of that of `Tasks`.
-            keep_result: How long the engine keeps the result of `submit`. By default it has none.
+            keep_result: How long the engine keeps the state and the result of `submit`, after the
+                task has ended. By default it has neither.
+            version: A call waits for a worker whose task has at least this version.
             cron: The workers send it without arguments at each tick of this expression.
             zone: The time zone of `cron`.
             overlap: Whether every tick is sent, also while the one before it is unfinished.
@@ -111,6 +113,8 @@ class Tasks:
         attempts = self._settings.attempts if attempts is None else attempts
         if attempts < 1:
             raise InvalidInput("a task needs at least one attempt")
+        if not 1 <= version < 2**32:
+            raise InvalidInput("the version of a task is a number from 1")
         # This refuses a list, and anything else that `except` does not take.
         issubclass(type(None), retry_on)
         self._check(queue or self.name, time_limit, backoff)
@@ -118,7 +122,7 @@ class Tasks:
             self._other_queues.append(queue)
         schedule = None if cron is None else (cron, zone, overlap)
         policy = Policy(attempts, backoff, time_limit)
-        rules = _Rules(policy, retry_on, queue, expires, seconds(keep_result), schedule)
+        rules = _Rules(policy, retry_on, queue, expires, seconds(keep_result), version, schedule)
 
         def register(function: Callable[P, T]) -> Task[P, T]:
             task = Task(self, function, name or _name(function), rules)
@@ -130,6 +134,10 @@ class Tasks:
             return task
 
         return register if function is None else register(function)
+
+    def flow(self, id: str) -> Submitted:
+        """Follows the latest flow that was submitted with this ID, also in another process."""
+        return Submitted(self, _althing.Tracker.of_flow(id, self.queues), keeps_result=True)
 
     @property
     def queue(self) -> Queue:
@@ -149,12 +157,12 @@ class Tasks:
             queue = self._queues[name] = Queue(session, name, "default", self._settings)
         return queue
 
-    def _run_eagerly(self, queue: str, messages: list[Message]) -> int:
-        run_all(self, queue, messages)
-        return len(messages)
+    @property
+    def _connection(self) -> _althing.Connection:
+        return self.queue._session.connection
 
-    def _keys(self) -> Keys:
-        return Keys(self.queue._session)
+    def _run_eagerly(self, parcels: Sequence[tuple[str, Message]]) -> None:
+        run_all(self, parcels)
 
     def _check(
         self, queue: str, time_limit: Duration | None, backoff: tuple[Duration, Duration] | None
@@ -174,6 +182,7 @@ class _Settings(TypedDict, total=False):
     expires: Duration | None
     queue: str | None
     keep_result: Duration | None
+    version: int
     cron: str | None
     zone: str
     overlap: bool
@@ -186,6 +195,7 @@ class _Rules:
     queue: str | None
     expires: Duration | None
     keep_result: float | None
+    version: int
     schedule: tuple[str, str, bool] | None
 
 

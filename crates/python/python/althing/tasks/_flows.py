@@ -1,20 +1,42 @@
-"""Tasks that run after each other, or beside each other."""
+"""Describes tasks that run after each other, or beside each other. The library runs them."""
 
-import uuid
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, NamedTuple
 
+from .. import _althing
 from ..errors import InvalidInput
-from ..records import Duration
+from ..records import Duration, Message
+from . import _transport
 from ._results import Submitted, seconds
-from ._sequel import Sequel, Stage, StoredStep, advance, cancel, steps_of, takes_input
 
 if TYPE_CHECKING:
     from ._declaring import Tasks
 
 _GROUP_MAX = 10_000
-_DEFAULT_RETENTION = 24 * 3600
+
+
+class Call(NamedTuple):
+    task: str
+    queue: str
+    message: Message
+    """That of a plain call, without an expiry."""
+    version: int
+    takes_input: bool
+    expires: Duration | None
+
+
+Stage = Call | list["list[Stage]"]
+"""A step, or a group of chains."""
+
+
+class Options(NamedTuple):
+    id: str | None
+    keep: float | None
+    retention: float | None
+    on_failure: Call | None
+    is_for_transaction: bool
 
 
 @dataclass(frozen=True)
@@ -22,7 +44,7 @@ class Step:
     """One task of a flow. `Task.call` and `Task.step` create it."""
 
     _tasks: "Tasks"
-    _stored: StoredStep
+    _call: Call
 
 
 def chain(*stages: "Step | Flow") -> "Flow":
@@ -51,69 +73,58 @@ class Flow:
         *,
         id: str | None = None,
         keep_result: Duration | None = None,
+        on_failure: Step | None = None,
         transaction: object = None,
     ) -> Submitted:
         """Sends the first stage. A dead task stops the flow until it is replayed.
 
         Args:
-            id: A second flow with this ID is dropped for the `retention` of its tasks, so it is
-                safe to submit again after an error.
+            id: `Tasks.flow` finds it by this. A second flow with this ID is dropped for the
+                `retention` of its tasks, so it is safe to submit again after an error.
             keep_result: How long the engine keeps the result of the last stage.
+            on_failure: A task that is sent when the first step is dead or has expired. With
+                `step`, its first argument is the reason.
             transaction: See `Task.options`.
         """
-        owners = self._owners
-        if not owners:
+        if not isinstance(on_failure, Step | None):
+            raise TypeError("`on_failure` takes one step (write `task.call(...)` or `task.step()`)")
+        tasks, retention = self._check_owners(on_failure)
+        callback = [on_failure._call] if on_failure else []
+        keep = seconds(keep_result)
+
+        with ExitStack() as hooks:
+            headers = _ask_hooks(hooks, [*_calls(self._stages), *callback])
+            stages = _with_headers(self._stages, headers)
+            last_call = next((_with_own_headers(it, headers) for it in callback), None)
+            options = Options(id, keep, retention, last_call, transaction is not None and not tasks.eager)
+
+            prepared = _althing.PreparedFlow.prepare(tasks._connection, stages, options).wait()
+            _transport.store_all(tasks, prepared.parcels, transaction)
+            prepared.confirm(tasks._connection).wait()
+        return Submitted(tasks, prepared.tracker, bool(keep))
+
+    def _check_owners(self, on_failure: Step | None) -> "tuple[Tasks, float]":
+        """Returns the first `Tasks`, and the shortest retention that any has set."""
+        if not self._owners:
             raise InvalidInput("the flow has no step (check for an empty group first)")
-        if takes_input(self._stages[0]):
-            raise InvalidInput("the first stage gets no result (write `call` instead of `step`)")
+        owners = [*self._owners, *([on_failure._tasks] if on_failure else [])]
         if any(it._url != owners[0]._url for it in owners):
             raise InvalidInput("the tasks of a flow must have the same engine")
-        if any(seconds(it._settings.retention) == 0 for it in owners):
+
+        retention = min(_retention(it) for it in owners)
+        if retention == 0:
             raise InvalidInput("with `retention=0`, a step of a flow could run twice")
-        id = _run_id(owners, id)
-        sequel = Sequel(id=id, rest=self._stages, keep=seconds(keep_result))
-        advance(owners[0], sequel, None, transaction)
-        return _SubmittedFlow(
-            owners[0], sequel, was_queued=transaction is None and not owners[0].eager
-        )
+        return owners[0], retention
 
 
-class _SubmittedFlow(Submitted):
-    def __init__(self, tasks: "Tasks", sequel: Sequel, was_queued: bool) -> None:
-        super().__init__(tasks, sequel["id"], None, [], bool(sequel["keep"]))
-        self._was_queued = was_queued
-        self._steps = list(steps_of(self.id, sequel["rest"]))
-        self._passed = 0
-
-    def cancel(self) -> bool:
-        cancel(self._tasks, self.id)
-        queues = {queue: self._tasks._open(queue) for queue, _ in self._steps}
-        # A later stage can have a queue that does not exist yet.
-        open_steps = (
-            (queue, id) for queue, id in self._steps if self._is_open(queue, id) is not False
-        )
-        return sum(queues[queue].cancel(id) for queue, id in open_steps) > 0
-
-    def _outcome(self) -> Any:
-        # Through the outbox, the first steps arrive one by one.
-        if (outcome := super()._outcome()) or not self._was_queued:
-            return outcome
-        # A step sends the next one before it is done, so a flow that goes on has an open step.
-        for position in range(self._passed, len(self._steps)):
-            if self._is_open(*self._steps[position]) is not False:
-                self._passed = position
-                return None
-        self._passed = 0
-        stopped = {"reason": "a step of the flow is cancelled, crashed or expired"}
-        return super()._outcome() or stopped
-
-    def _is_open(self, queue: str, id: str) -> bool | None:
-        return self._tasks._open(queue)._native.is_unfinished(id).wait()
+def _retention(tasks: "Tasks") -> float:
+    chosen = seconds(tasks._settings.retention)
+    return 24 * 3600 if chosen is None else chosen
 
 
 def _as_flow(part: object) -> Flow:
     if isinstance(part, Step):
-        return Flow([part._stored], [part._tasks])
+        return Flow([part._call], [part._tasks])
     if isinstance(part, Flow):
         return part
     raise TypeError("a flow takes steps and flows (write `task.call(...)` or `task.step()`)")
@@ -123,14 +134,37 @@ def _owners_of(flows: list[Flow]) -> list["Tasks"]:
     return list(dict.fromkeys(owner for it in flows for owner in it._owners))
 
 
-def _run_id(owners: list["Tasks"], id: str | None) -> str:
-    """A later flow with a former `id` must not find the groups and the result of that one."""
-    keys = owners[0]._keys()
-    new = uuid.uuid4().hex
-    key = f"althing/task-flows/{id or new}"
-    if id is not None:
-        ttl = min(seconds(it._settings.retention) or _DEFAULT_RETENTION for it in owners)
-        keys.put(key, new, if_revision=0, ttl=ttl)
-    # A broker has no keys, and refuses the flow here.
-    entry = keys.get(key)
-    return entry.value.decode() if entry else new
+Headers = dict[tuple[str, str], dict[str, str]]
+"""By the task and the queue."""
+
+
+def _ask_hooks(hooks: ExitStack, calls: list[Call]) -> Headers:
+    """Runs the hooks once for each task. Those of the first stay around the submission."""
+    first, *others = dict.fromkeys((call.task, call.queue) for call in calls)
+    headers = {first: _transport.enter_hooks(hooks, *first)}
+    for other in others:
+        with ExitStack() as own_hooks:
+            headers[other] = _transport.enter_hooks(own_hooks, *other)
+    return headers
+
+
+def _calls(stages: list[Stage]) -> Iterator[Call]:
+    for stage in stages:
+        if isinstance(stage, Call):
+            yield stage
+        else:
+            for member in stage:
+                yield from _calls(member)
+
+
+def _with_headers(stages: list[Stage], headers: Headers) -> list[Stage]:
+    return [
+        _with_own_headers(stage, headers)
+        if isinstance(stage, Call)
+        else [_with_headers(member, headers) for member in stage]
+        for stage in stages
+    ]
+
+
+def _with_own_headers(call: Call, headers: Headers) -> Call:
+    return call._replace(message=_transport.add_headers(call.message, headers[call.task, call.queue]))

@@ -1,12 +1,14 @@
 """The hooks for Sentry, OpenTelemetry and Django. Each acts once the program uses its library."""
 
 import asyncio
+import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
 from importlib import import_module
 
-from . import _hooks
-from ._attempt import Attempt, Refused, log
+from . import _deaths, _hooks
+from ._attempt import Attempt, log
+from ._deaths import DeadTask
 from ._hooks import Outgoing
 
 
@@ -14,7 +16,8 @@ def install() -> None:
     _hooks.sends.add(_trace_send, "opentelemetry.trace")
     _hooks.sends.add(_pass_sentry_trace, "sentry_sdk")
     _hooks.attempts.add(_trace_attempt, "opentelemetry.trace")
-    _hooks.attempts.add(_report_to_sentry, "sentry_sdk")
+    _hooks.attempts.add(_open_sentry_scope, "sentry_sdk")
+    _deaths.hooks.append(_report_to_sentry)
     _hooks.attempts.add(_renew_connections, "django.db")
     _hooks.async_attempts.add(_renew_async_connections, "django.db")
 
@@ -69,7 +72,7 @@ def _pass_sentry_trace(outgoing: Outgoing) -> Iterator[None]:
     yield
 
 
-def _report_to_sentry(attempt: Attempt) -> Iterator[None]:
+def _open_sentry_scope(attempt: Attempt) -> Iterator[None]:
     import sentry_sdk
     from sentry_sdk.integrations import logging
 
@@ -83,12 +86,25 @@ def _report_to_sentry(attempt: Attempt) -> Iterator[None]:
         scope.set_tags({"task": attempt.task, "task_id": attempt.id, "queue": attempt.queue})
         sentry_sdk.get_current_scope().set_transaction_name(attempt.task)
         sentry_sdk.continue_trace(dict(attempt.message.headers))
-        try:
-            yield
-        except BaseException as error:
-            if attempt.is_final(error) and not isinstance(error, Refused):
-                sentry_sdk.capture_exception(error)
-            raise
+        yield
+
+
+def _report_to_sentry(dead: DeadTask) -> None:
+    if "sentry_sdk" not in sys.modules or not _has_sentry():
+        return
+    import sentry_sdk
+
+    with sentry_sdk.isolation_scope() as scope:
+        scope.set_tags({"task": dead.task, "task_id": dead.id, "queue": dead.queue})
+        if dead.error:
+            sentry_sdk.capture_exception(dead.error)
+            return
+
+        # No scope of its attempt is left.
+        scope.clear_breadcrumbs()
+        sentry_sdk.continue_trace(dict(dead.message.headers))
+        scope.fingerprint = ["althing", dead.task]
+        sentry_sdk.capture_message(f"the task `{dead.task}` is dead: {dead.reason}", "error")
 
 
 def _renew_connections(attempt: Attempt) -> Iterator[None]:

@@ -1,111 +1,121 @@
-"""The results of tasks, each in a key that expires."""
+"""Follows a task or a flow. The library has its record."""
 
 import asyncio
+import json
 import math
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
-from .. import _codec
-from .._base import log
-from ..errors import InvalidInput, TaskFailed, Unknown, Unreachable
+from .. import _althing, _codec
+from ..aio import _loop
+from ..errors import Aborted, InvalidInput, TaskFailed, Unknown, Unreachable
 from ..records import Duration
 
 if TYPE_CHECKING:
     from ._declaring import Tasks
 
-# The first and the longest pause between two looks for a result, in seconds.
-_POLL = (0.005, 0.5)
+State = Literal["waiting", "running", "done", "failed", "cancelled", "expired", "unknown"]
+
+# The seconds between two tries to reach the engine.
+_CONNECT_PAUSE = 0.5
+
+
+@dataclass(frozen=True)
+class Status:
+    """What has become of a task or a flow so far."""
+
+    state: State
+    progress: Any
+    """What a task has last passed to `current().set_progress`."""
+    reason: str | None
+    """Why it has failed."""
 
 
 class Submitted:
     """A task or a flow that was sent."""
 
-    def __init__(
-        self, tasks: "Tasks", id: str, task: str | None, queues: list[str], keeps_result: bool
-    ) -> None:
-        self.id = id
+    def __init__(self, tasks: "Tasks", tracker: _althing.Tracker, keeps_result: bool) -> None:
+        self.id = tracker.id
         self._tasks = tasks
-        self._task = task
-        self._queues = queues
-        """Those in which it can be."""
+        self._tracker = tracker
         self._keeps_result = keeps_result
-        self._outage: Exception | None = None
-        self._was_queued = False
-        """Until it is, a missing task can still be in the outbox."""
 
     def cancel(self) -> bool:
         """Deletes the task or a flow's steps, also running ones. Returns whether there was any."""
-        return any(self._tasks._open(it).cancel(self.id) for it in self._queues)
+        return self._tracker.cancel(self._tasks._connection).wait()
+
+    def status(self) -> Status:
+        """Returns its state and its progress. A task has them only with `keep_result`."""
+        return _status(self._tracker.status(self._tasks._connection).wait())
+
+    async def status_async(self) -> Status:
+        """Like `status`, for asyncio."""
+        return _status(await _loop.wait(self._tracker.status(self._tasks._connection)))
 
     def done(self) -> bool:
         """Returns whether `result` would not wait."""
-        return self._outcome() is not None
+        return self._tracker.status(self._tasks._connection).wait().has_ended
 
     def result(self, timeout: Duration | None = None) -> Any:
         """Waits for what the task has returned.
 
         Raises:
-            TaskFailed: The task is dead or cancelled.
+            TaskFailed: The task is dead, cancelled or expired.
+            Unknown: Its result has expired, or was never stored.
             TimeoutError: It has not ended in time.
         """
-        pauses = self._pauses(timeout)
-        while (outcome := self._look()) is None:
-            time.sleep(next(pauses))
-        return _value(outcome)
+        wait = _Wait(self, timeout)
+        while not wait.status:
+            with wait.round() as call:
+                wait.status = call.wait()
+            time.sleep(wait.pause())
+        return _value(wait.status)
 
     async def result_async(self, timeout: Duration | None = None) -> Any:  # noqa: ASYNC109
         """Like `result`, for asyncio."""
-        pauses = self._pauses(timeout)
-        while (outcome := await asyncio.to_thread(self._look)) is None:  # noqa: ASYNC110
-            await asyncio.sleep(next(pauses))
-        return _value(outcome)
-
-    def _pauses(self, timeout: Duration | None) -> Iterator[float]:
-        limit = seconds(timeout)
-        end = math.inf if limit is None else time.monotonic() + limit
-        pause, longest = _POLL
-        while (rest := end - time.monotonic()) > 0:
-            yield min(pause, rest)
-            pause = min(pause * 1.5, longest)
-        raise TimeoutError(f"the task {self.id} has no result yet") from self._outage
-
-    def _look(self) -> Any:
-        try:
-            return self._outcome()
-        except (Unreachable, Unknown) as error:
-            if self._outage is None:
-                log.warning("waiting for the engine, and the result of %s: %s", self.id, error)
-            self._outage = error
-            return None
-
-    def _outcome(self) -> Any:
-        if not self._keeps_result:
-            raise InvalidInput("no result is kept (pass `keep_result=` to the task or the flow)")
-        answers = [self._tasks._open(it)._native.is_unfinished(self.id) for it in self._queues]
-        unfinished = {it.wait() for it in answers}
-        if True in unfinished:
-            # A stored outcome can be from before a replay, or of an earlier task with this ID.
-            self._was_queued = True
-            return None
-        if entry := self._tasks._keys().get(_key(result_name(self._task, self.id))):
-            return _codec.decode(entry.value)
-        if self._was_queued and unfinished == {False}:
-            return {"reason": "the task is cancelled, crashed or expired, or another has its ID"}
-        return None
+        wait = _Wait(self, timeout)
+        while not wait.status:
+            with wait.round() as call:
+                wait.status = await _loop.wait(call)
+            await asyncio.sleep(wait.pause())
+        return _value(wait.status)
 
     def __repr__(self) -> str:
         return f"<Submitted {self.id}>"
 
 
-def store(tasks: "Tasks", id: str, outcome: Mapping[str, object], ttl: float) -> None:
-    tasks._keys().put(_key(id), _codec.encode(outcome), ttl=ttl)
+class _Wait:
+    """The library waits through an outage, but only once it has connected."""
 
+    def __init__(self, submitted: Submitted, timeout: Duration | None) -> None:
+        if not submitted._keeps_result:
+            raise InvalidInput("no result is kept (pass `keep_result=` to the task or the flow)")
+        limit = seconds(timeout)
+        self.status: _althing.Status | None = None
+        self._submitted = submitted
+        self._end = math.inf if limit is None else time.monotonic() + limit
+        self._outage: Exception | None = None
 
-def result_name(task: str | None, id: str) -> str:
-    """Different tasks can have one ID. A flow names no task."""
-    return id if task is None else f"{task}/{id}"
+    @contextmanager
+    def round(self) -> "Iterator[_althing.Call[_althing.Status | None]]":
+        rest = max(self._end - time.monotonic(), 0) if self._end < math.inf else None
+        self._outage = None
+        try:
+            yield self._submitted._tracker.wait(self._submitted._tasks._connection, rest)
+        except (Unreachable, Unknown) as error:
+            self._outage = error
+
+    def pause(self) -> float:
+        rest = self._end - time.monotonic()
+        if self.status:
+            return 0
+        if rest <= 0 or self._outage is None:
+            raise TimeoutError(f"the task {self._submitted.id} has no result yet") from self._outage
+        return min(rest, _CONNECT_PAUSE)
 
 
 def seconds(time: Duration | None) -> float | None:
@@ -114,14 +124,16 @@ def seconds(time: Duration | None) -> float | None:
     return time.total_seconds() if isinstance(time, timedelta) else time
 
 
-def _key(id: str) -> str:
-    return f"althing/task-results/{id}"
+def _status(found: _althing.Status) -> Status:
+    progress = found.progress and json.loads(found.progress)
+    return Status(found.state, progress, found.failure[0] if found.failure else None)
 
 
-def _value(outcome: dict[str, Any]) -> Any:
-    if "value" in outcome:
-        return outcome["value"]
-    error = TaskFailed(outcome["reason"])
-    if detail := outcome.get("traceback"):
-        error.add_note(detail)
+def _value(status: _althing.Status) -> Any:
+    try:
+        return _codec.decode(status.result())
+    except Aborted as ending:
+        error = TaskFailed(*ending.args)
+    if status.failure and (traceback := status.failure[1]):
+        error.add_note(traceback)
     raise error

@@ -5,14 +5,14 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec
 
-from .. import _codec
+from .. import _althing, _codec
+from ..aio import _loop
 from ..errors import InvalidInput
 from ..records import Message
 from . import _transport
-from ._flows import Step
-from ._results import Submitted, result_name, seconds
-from ._sequel import Sequel, StoredStep
-from ._transport import Parcel
+from ._flows import Call, Step
+from ._results import Submitted
+from ._transport import Parcel, Receipt
 
 if TYPE_CHECKING:
     from ._declaring import Task
@@ -30,6 +30,8 @@ class Sender(Generic[P]):
         self._template = template
         self._transaction = transaction
         self._chosen_queue = queue
+        self._details: str | None = None
+        """What a framework keeps in the record."""
 
     def send(self, /, *args: P.args, **kwargs: P.kwargs) -> bool:
         """Stores the call, and returns without its result. Returns false if its ID is known.
@@ -37,33 +39,34 @@ class Sender(Generic[P]):
         Raises:
             TypeError: The arguments do not fit the function, or would not arrive equal.
         """
-        parcel = self._parcel(args, kwargs, self._template.id)
-        return _transport.send(self._task._tasks, [parcel], self._transaction) > 0
+        parcel = self._parcel(args, kwargs)
+        return _transport.send(self._task._tasks, parcel, self._transaction).is_new
 
     async def send_async(self, /, *args: P.args, **kwargs: P.kwargs) -> bool:
         """Like `send`, for asyncio."""
-        parcel = self._parcel(args, kwargs, self._template.id)
-        return await _transport.send_async(self._task._tasks, parcel, self._transaction) > 0
+        parcel = self._parcel(args, kwargs)
+        return (await _transport.send_async(self._task._tasks, parcel, self._transaction)).is_new
 
     def submit(self, /, *args: P.args, **kwargs: P.kwargs) -> Submitted:
         """Like `send`, and returns the task's ID, with the means to cancel it or get its result."""
-        submitted = self._new_submitted()
-        parcel = self._parcel(args, kwargs, submitted.id)
-        _transport.send(self._task._tasks, [parcel], self._transaction)
-        return submitted
+        parcel = self._parcel(args, kwargs, needs_id=True)
+        receipt = _transport.send(self._task._tasks, parcel, self._transaction)
+        tracker = self._track(parcel, receipt)
+        return self._submitted(tracker.wait() if isinstance(tracker, _althing.Call) else tracker)
 
     async def submit_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Submitted:
         """Like `submit`, for asyncio."""
-        submitted = self._new_submitted()
-        parcel = self._parcel(args, kwargs, submitted.id)
-        await _transport.send_async(self._task._tasks, parcel, self._transaction)
-        return submitted
+        parcel = self._parcel(args, kwargs, needs_id=True)
+        receipt = await _transport.send_async(self._task._tasks, parcel, self._transaction)
+        tracker = self._track(parcel, receipt)
+        if isinstance(tracker, _althing.Call):
+            tracker = await _loop.wait(tracker)
+        return self._submitted(tracker)
 
     def submitted(self, id: str) -> Submitted:
-        """Returns what `submit` has returned with this ID, also in another process."""
-        keeps = bool(self._task._rules.keep_result)
+        """Follows the latest task that was submitted with this ID, also in another process."""
         queues = list(dict.fromkeys([self._queue, *self._task._tasks.queues]))
-        return Submitted(self._task._tasks, id, self._task.name, queues, keeps)
+        return self._submitted(_althing.Tracker.of_task(id, self._task.name, queues, self._keeps))
 
     def call(self, /, *args: P.args, **kwargs: P.kwargs) -> Step:
         """Returns a step for `chain` or `group`, with all its arguments."""
@@ -79,30 +82,51 @@ class Sender(Generic[P]):
         """Returns the message that `send` would store."""
         if self._transaction is not None:
             raise InvalidInput("a message cannot keep its transaction (call `send` for each task)")
-        task, queue, message = self._parcel(args, kwargs, self._template.id)
+        task, queue, message, _ = self._parcel(args, kwargs)
         with ExitStack() as hooks:
-            return _transport.with_headers(hooks, task, queue, [message])[0]
+            return _transport.add_headers(message, _transport.enter_hooks(hooks, task, queue))
 
     @property
     def _queue(self) -> str:
         return self._chosen_queue or self._task._rules.queue or self._task._tasks.name
 
-    def _new_submitted(self) -> Submitted:
-        id = self._template.id
-        submitted = self.submitted(uuid.uuid4().hex if id is None else id)
-        submitted._queues = [self._queue]
-        submitted._was_queued = self._transaction is None and not self._task._tasks.eager
-        return submitted
+    @property
+    def _keeps(self) -> bool:
+        return bool(self._task._rules.keep_result)
+
+    def _submitted(self, tracker: _althing.Tracker) -> Submitted:
+        return Submitted(self._task._tasks, tracker, self._keeps)
+
+    def _track(
+        self, parcel: Parcel, receipt: Receipt
+    ) -> "_althing.Tracker | _althing.Call[_althing.Tracker]":
+        """Only a direct send with a record needs the engine for that."""
+        tasks = self._task._tasks
+        task, queue, message, _ = parcel
+        if not self._keeps:
+            return _althing.Tracker.of_task(message.id or "", task, [queue], False)
+        if self._transaction is None or tasks.eager:
+            return _althing.Tracker.of_sent(tasks._connection, queue, message, receipt.is_new)
+        return _althing.Tracker.in_transaction(queue, message, receipt.earlier)
 
     def _parcel(
-        self, args: tuple[object, ...], kwargs: dict[str, object], id: str | None
+        self, args: tuple[object, ...], kwargs: dict[str, object], *, needs_id: bool = False
     ) -> Parcel:
         self._task._signature.bind(*args, **kwargs)
-        call: dict[str, object] = {"task": self._task.name, "args": list(args), "kwargs": kwargs}
-        if id and (keep := self._task._rules.keep_result):
-            call["sequel"] = Sequel(id=result_name(self._task.name, id), rest=[], keep=keep)
-        message = replace(self._template, body=_codec.encode(call).encode(), id=id)
-        return Parcel(self._task.name, self._queue, message)
+        rules = self._task._rules
+        chosen_id = self._template.id
+        random_id = uuid.uuid4().hex if needs_id and chosen_id is None else None
+        id = random_id or chosen_id
+
+        body = self._body(args, kwargs)
+        keep = (id and rules.keep_result) or None
+        if keep or rules.version > 1:
+            body = _althing.add_extras(body, rules.version, keep, random_id, self._details)
+        message = replace(self._template, body=body, id=id)
+        return Parcel(self._task.name, self._queue, message, chosen_id is not None)
+
+    def _body(self, args: tuple[object, ...], kwargs: dict[str, object]) -> bytes:
+        return _codec.encode({"task": self._task.name, "args": list(args), "kwargs": kwargs}).encode()
 
     def _step(self, args: tuple[object, ...], kwargs: dict[str, object], takes_input: bool) -> Step:
         template = self._template
@@ -110,17 +134,7 @@ class Sender(Generic[P]):
             raise InvalidInput(
                 "a step takes no `id`, `replace` or `transaction` (see `Flow.submit`)"
             )
-        options = {
-            "key": template.key,
-            "headers": template.headers,
-            "delay": seconds(template.delay),
-            "expires": seconds(template.expires),
-        }
-        stored = StoredStep(
-            task=self._task.name,
-            queue=self._queue,
-            arguments=_codec.encode([list(args), kwargs]),
-            takes_input=takes_input,
-            options=options,
-        )
-        return Step(self._task._tasks, stored)
+        message = replace(template, body=self._body(args, kwargs), expires=None)
+        version = self._task._rules.version
+        call = Call(self._task.name, self._queue, message, version, takes_input, template.expires)
+        return Step(self._task._tasks, call)

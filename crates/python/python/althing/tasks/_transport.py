@@ -2,7 +2,7 @@
 
 import asyncio
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from itertools import groupby
@@ -23,47 +23,72 @@ class Parcel(NamedTuple):
     task: str
     queue: str
     message: Message
+    has_chosen_id: bool = False
 
 
-def send(tasks: "Tasks", parcels: Sequence[Parcel], transaction: object) -> int:
-    """Returns how many are new. Consecutive calls of one task are one send."""
-    stored = 0
-    for (task, queue), batch in groupby(parcels, lambda it: it[:2]):
-        with ExitStack() as hooks:
-            messages = with_headers(hooks, task, queue, [it.message for it in batch])
-            if tasks.eager:
-                stored += tasks._run_eagerly(queue, messages)
-            elif transaction is None:
-                stored += tasks._open(queue).put_all(messages)
-            else:
-                stored += sum(execute(transaction, _insertion(tasks, queue, it)) for it in messages)
-    return stored
+class Receipt(NamedTuple):
+    is_new: bool
+    earlier: str | None = None
+    """The token of the task whose ID a transaction repeats."""
 
 
-async def send_async(tasks: "Tasks", parcel: Parcel, transaction: object) -> int:
+def send(tasks: "Tasks", parcel: Parcel, transaction: object) -> Receipt:
+    with ExitStack() as hooks:
+        message = add_headers(parcel.message, enter_hooks(hooks, parcel.task, parcel.queue))
+        if tasks.eager:
+            tasks._run_eagerly([(parcel.queue, message)])
+            return Receipt(True)
+        if transaction is None:
+            return Receipt(tasks._open(parcel.queue)._native.send_task(message).wait())
+
+        known = None
+        with suppress(Error):
+            known = (check := _check_id(tasks, parcel)) and check.wait()
+        execute(transaction, _insertion(tasks, parcel.queue, message))
+        return _receipt(known)
+
+
+async def send_async(tasks: "Tasks", parcel: Parcel, transaction: object) -> Receipt:
     if tasks.eager:
         if asgiref := sys.modules.get("asgiref.sync"):
             # That is the thread with the transaction of Django's test.
-            return int(await asgiref.sync_to_async(send)(tasks, [parcel], None))
-        return await asyncio.to_thread(send, tasks, [parcel], None)
+            return Receipt(*await asgiref.sync_to_async(send)(tasks, parcel, None))
+        return await asyncio.to_thread(send, tasks, parcel, None)
+
     with ExitStack() as hooks:
-        [message] = with_headers(hooks, parcel.task, parcel.queue, [parcel.message])
+        message = add_headers(parcel.message, enter_hooks(hooks, parcel.task, parcel.queue))
         if transaction is None:
-            return await _loop.wait(tasks._open(parcel.queue)._start_put_all([message]))
-        return await execute_async(transaction, _insertion(tasks, parcel.queue, message))
+            return Receipt(await _loop.wait(tasks._open(parcel.queue)._native.send_task(message)))
+
+        known = None
+        with suppress(Error):
+            known = (check := _check_id(tasks, parcel)) and await _loop.wait(check)
+        await execute_async(transaction, _insertion(tasks, parcel.queue, message))
+        return _receipt(known)
 
 
-def with_headers(hooks: ExitStack, task: str, queue: str, messages: list[Message]) -> list[Message]:
-    """Enters the hooks. A message's own headers replace theirs."""
+def store_all(tasks: "Tasks", parcels: Sequence[tuple[str, Message]], transaction: object) -> None:
+    """Stores the messages of a flow, which have the headers of the hooks already."""
+    if tasks.eager:
+        tasks._run_eagerly(parcels)
+    elif transaction is None:
+        for queue, batch in groupby(parcels, lambda parcel: parcel[0]):
+            tasks._open(queue).put_all(message for _, message in batch)
+    else:
+        for queue, message in parcels:
+            execute(transaction, _insertion(tasks, queue, message))
+
+
+def enter_hooks(hooks: ExitStack, task: str, queue: str) -> dict[str, str]:
+    """Returns the headers that the hooks have added."""
     outgoing = _hooks.Outgoing(task, queue, {})
     _hooks.sends.enter(hooks, outgoing)
-    if not outgoing.headers:
-        return messages
-    return [replace(it, headers={**outgoing.headers, **it.headers}) for it in messages]
+    return outgoing.headers
 
 
-def _insertion(tasks: "Tasks", queue: str, message: Message) -> Build:
-    return insertion(lambda: tasks.queue._session.connection, queue, message)
+def add_headers(message: Message, headers: Mapping[str, str]) -> Message:
+    """A message's own headers replace those of the hooks."""
+    return replace(message, headers={**headers, **message.headers}) if headers else message
 
 
 def insertion(engine: Callable[[], _althing.Connection], queue: str, message: Message) -> Build:
@@ -73,3 +98,20 @@ def insertion(engine: Callable[[], _althing.Connection], queue: str, message: Me
         if header := engine().store_header():
             message = replace(message, headers={**message.headers, header: ""})
     return lambda statements: statements.send(queue, message)
+
+
+def _insertion(tasks: "Tasks", queue: str, message: Message) -> Build:
+    return insertion(lambda: tasks._connection, queue, message)
+
+
+def _check_id(
+    tasks: "Tasks", parcel: Parcel
+) -> "_althing.Call[tuple[bool, str | None] | None] | None":
+    """Only an engine that can be the transaction's database is asked."""
+    if not (parcel.has_chosen_id and tasks._connection.store_header()):
+        return None
+    return _althing.Tracker.check_transaction(tasks._connection, parcel.queue, parcel.message)
+
+
+def _receipt(known: tuple[bool, str | None] | None) -> Receipt:
+    return Receipt(not known[0], known[1]) if known else Receipt(True)

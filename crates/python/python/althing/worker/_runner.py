@@ -22,7 +22,7 @@ from .._base import describe
 from .._green import expected_hub
 from .._system import peak_memory
 from ..aio._loop import wait
-from ..tasks import Tasks
+from ..tasks import Tasks, _deaths
 from ._process import Watchdog, handle_until_fork
 from ._running import Running
 
@@ -55,10 +55,10 @@ class Runner:
         self._awaited: set[asyncio.Task[None]] = set()
         """The loop itself keeps no task alive."""
         sources = [
-            (queue._native, {name: it._rules.policy for name, it in tasks.items()})
+            (queue._native, {name: (it._rules.policy, it._rules.version) for name, it in tasks.items()})
             for tasks, queue in self._queues.values()
         ]
-        connection = next(iter(queues.values())).queue._session.connection
+        connection = next(iter(queues.values()))._connection
         slots = max(limits.concurrency, limits.threads)
         grace = max(limits.grace, 0) if limits.grace < math.inf else None
         self._worker, self._work = _althing.Worker.start(connection, sources, slots, grace)
@@ -66,6 +66,7 @@ class Runner:
     def run(self) -> bool:
         """Returns when its tasks have ended, and whether that is because of its limits."""
         self._listen()
+        threading.Thread(target=self._report_deaths, name="deaths", daemon=True).start()
         count = 0
         is_spent = False
         done = None
@@ -85,6 +86,13 @@ class Runner:
         self._await_running()
         signal.signal(signal.SIGQUIT, signal.SIG_IGN)
         return is_spent and not self._is_stopped
+
+    def _report_deaths(self) -> None:
+        while death := self._worker.next_death().wait():
+            try:
+                _deaths.report(death.task, death.queue, death.message, death.reason)
+            finally:
+                death.finish()
 
     def _exceeds_memory(self) -> bool:
         return self._limits.memory < math.inf and peak_memory() > self._limits.memory
@@ -127,7 +135,7 @@ class Runner:
         try:
             running = Running(attempt, tasks, queue, self._watchdog, self._hub)
         except Exception as error:
-            attempt.retry(describe(error), None, None)
+            attempt.retry(describe(error), None, None, None)
             return None
         self._running.add(running)
         if self._pool is None:
@@ -149,12 +157,14 @@ class Runner:
             return None
         if programs := self._leave(running):
             programs.wait()
-        if not (self._pool or running.attempt.is_last):
+        # A crash of the next task must not leave this one dead, or without its result.
+        is_recorded = running.native.is_recorded_alone and not running.attempt._operation
+        awaits_end = running.attempt.is_last or is_recorded
+        if not (self._pool or awaits_end):
             self._report(running, leaves_success=True)
-            return running.native
+            return running.native if running.native.is_open else None
         self._report(running)
-        if running.attempt.is_last:
-            # A crash of the next task must not leave this one dead.
+        if awaits_end:
             running.native.closed().wait()
         return None
 

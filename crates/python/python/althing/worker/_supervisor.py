@@ -59,7 +59,7 @@ class Supervisor:
         monitoring: Monitoring,
     ) -> None:
         self._queues = queues
-        self._connection = next(iter(queues.values())).queue._session.connection
+        self._connection = next(iter(queues.values()))._connection
         self._command = command
         self._count = processes
         self._grace = grace
@@ -104,7 +104,7 @@ class Supervisor:
 
     def _start_feeder(self, queue: str, tasks: Tasks) -> tuple[_althing.Feeder, threading.Thread]:
         schedules = [
-            (it.schedule_name, *it._rules.schedule, it._parcel((), {}, None).message)
+            (it.schedule_name, *it._rules.schedule, it._parcel((), {}).message)
             for it in tasks._by_name.values()
             if it._rules.schedule and it._queue == queue
         ]

@@ -1,11 +1,12 @@
-//! Finds NaN and infinity in a value. `serde_json` writes both as `null`, without an error.
+//! Finds NaN, infinity and `Some(None)` in a value. `serde_json` writes each as `null`, without an
+//! error.
 
 use serde::ser::{self, Error as _, Serialize, Serializer};
 use serde_json::{Error, Result};
 
-/// Visits a value, and fails at a float that JSON cannot hold.
+/// Visits a value, and fails at a part that would arrive as another.
 #[derive(Clone, Copy)]
-pub(super) struct RequireFinite;
+pub(super) struct RequireExact;
 
 /// Defines the methods that have nothing to check.
 macro_rules! accept {
@@ -23,14 +24,14 @@ macro_rules! descend {
         where
             T: Serialize + ?Sized,
         {
-            value.serialize(RequireFinite)
+            value.serialize(RequireExact)
         }
     )*};
 }
 
 macro_rules! compound {
     ($name:ident: $($methods:tt)*) => {
-        impl ser::$name for RequireFinite {
+        impl ser::$name for RequireExact {
             type Ok = ();
             type Error = Error;
 
@@ -40,7 +41,7 @@ macro_rules! compound {
     };
 }
 
-impl Serializer for RequireFinite {
+impl Serializer for RequireExact {
     type Ok = ();
     type Error = Error;
     type SerializeSeq = Self;
@@ -59,6 +60,15 @@ impl Serializer for RequireFinite {
         value.is_finite().then_some(()).ok_or_else(|| Error::custom(format!("a float is {value}")))
     }
 
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<()> {
+        value.serialize(self)?;
+
+        // Only the start of the text is needed, and a full buffer ends the writing.
+        let mut start = [0; 4];
+        let is_null = serde_json::to_writer(&mut start[..], value).is_ok() && start == *b"null";
+        if is_null { Err(Error::custom("a `Some` would arrive as `None`")) } else { Ok(()) }
+    }
+
     accept! { () = ();
         serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64)
         serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64)
@@ -74,7 +84,7 @@ impl Serializer for RequireFinite {
     }
 
     descend! { Self;
-        serialize_some() serialize_newtype_struct(&str) serialize_newtype_variant(&str, u32, &str)
+        serialize_newtype_struct(&str) serialize_newtype_variant(&str, u32, &str)
     }
 }
 

@@ -22,7 +22,7 @@ type BatchRequestFn<I, O> =
 type ReplySender<O> = oneshot::Sender<Result<O, Error>>;
 
 /// Makes one request at a time, with the items that have arrived during the last.
-pub(super) struct Batcher<I, O> {
+pub(crate) struct Batcher<I, O> {
     request: Arc<BatchRequestFn<I, O>>,
     state: Arc<Mutex<State<I, O>>>,
     linger: Option<Duration>,
@@ -37,7 +37,7 @@ struct State<I, O> {
 
 impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
     /// `request` gets a clone of `context`, and returns one result for each item.
-    pub(super) fn new<C, F>(context: &C, request: fn(C, Vec<I>) -> F) -> Self
+    pub(crate) fn new<C, F>(context: &C, request: fn(C, Vec<I>) -> F) -> Self
     where
         C: Clone + Send + Sync + 'static,
         F: Future<Output = Vec<Result<O, Error>>> + Send + 'static,
@@ -51,11 +51,11 @@ impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
     }
 
     /// Gathers items for this time before each request, for work that no client waits for.
-    pub(super) fn with_linger(self, time: Duration) -> Self {
+    pub(crate) fn with_linger(self, time: Duration) -> Self {
         Self { linger: Some(time), ..self }
     }
 
-    pub(super) async fn submit(&self, item: I, bytes: usize) -> Result<O, Error> {
+    pub(crate) async fn submit(&self, item: I, bytes: usize) -> Result<O, Error> {
         let (reply, result) = oneshot::channel();
         {
             let mut state = self.state.lock();

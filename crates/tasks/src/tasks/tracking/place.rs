@@ -1,0 +1,59 @@
+//! Finds a message by its ID, in its queue or in the outbox.
+
+use althing_client::Client;
+use althing_engine_api::{Error, ErrorKind};
+use althing_work::queue::{Found, Peeked, Queue, Stage};
+
+/// Where a message is.
+#[derive(Debug)]
+pub(super) enum Place {
+    /// Has its body.
+    Outbox(Vec<u8>),
+    /// It waits or runs.
+    Unfinished(Stage, Box<Peeked>),
+    Dead(Box<Peeked>),
+    /// It is done or replaced, and its ID is still known.
+    Done,
+    Gone,
+}
+
+impl Place {
+    pub(super) async fn in_queue(client: &Client, queue: &str, id: &str) -> Result<Self, Error> {
+        Ok(match Queue::new(client, queue).find(id).await? {
+            Some(Found::Stored(Stage::Dead, peeked)) => Self::Dead(peeked),
+            Some(Found::Stored(stage, peeked)) => Self::Unfinished(stage, peeked),
+            Some(_) => Self::Done,
+            None => Self::Gone,
+        })
+    }
+
+    pub(super) async fn anywhere(client: &Client, queue: &str, id: &str) -> Result<Self, Error> {
+        let place = Self::in_queue(client, queue, id).await?;
+        if !matches!(place, Self::Gone) {
+            return Ok(place);
+        }
+
+        match Queue::new(client, queue).find_unrelayed(id).await? {
+            Some(body) => Ok(Self::Outbox(body)),
+            // A relay can have moved it between the two looks.
+            None => Self::in_queue(client, queue, id).await,
+        }
+    }
+
+    /// Returns `None` unless the message is stored.
+    pub(super) fn body(&self) -> Option<&[u8]> {
+        match self {
+            Self::Outbox(body) => Some(body),
+            Self::Unfinished(_, peeked) | Self::Dead(peeked) => Some(&peeked.message.body),
+            Self::Done | Self::Gone => None,
+        }
+    }
+}
+
+/// Like [`Queue::cancel`]. A queue that nothing has used yet has no message.
+pub(super) async fn delete(client: &Client, queue: &str, id: &str) -> Result<bool, Error> {
+    match Queue::new(client, queue).cancel(id).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        deleted => deleted,
+    }
+}

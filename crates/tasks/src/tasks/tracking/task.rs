@@ -1,0 +1,290 @@
+//! Follows a single task.
+
+use std::time::Duration;
+
+use althing_client::{Client, logging};
+use althing_engine_api::Error;
+use althing_macros::compile_once;
+use althing_work::queue::{Message, Stage};
+use tokio::time::timeout;
+
+use super::place::{self, Place};
+use super::status::{State, Status, stop_of};
+use super::{Target, Tracker};
+use crate::tasks::envelope::{Envelope, no_task_error};
+use crate::tasks::record::{Ending, Record, Records};
+use crate::tasks::sequel;
+
+/// What has become of the message of a submission.
+#[derive(Clone, Debug)]
+pub enum Handover {
+    /// The queue has stored it.
+    Stored,
+    /// The queue has dropped it, so the submission with its ID counts.
+    Duplicate,
+    /// It is in an open transaction.
+    InTransaction {
+        /// The token of the submission that had its ID.
+        earlier: Option<String>,
+    },
+}
+
+impl Handover {
+    /// How long an open transaction waits to learn whether its task is a duplicate.
+    pub const CHECK_TIME: Duration = Duration::from_secs(1);
+
+    /// Looks whether the ID of a task is known, before a transaction gets the task. Returns the
+    /// handover, and whether it is. A slow or failing engine does not hold the transaction up.
+    #[compile_once]
+    pub async fn check_transaction(
+        client: &Client,
+        queue: &str,
+        message: &Message,
+    ) -> (Self, bool) {
+        let check = async {
+            let id = message.chosen_id()?;
+            client.queues().await.ok()?.unrelayed()?;
+            let place = Place::anywhere(client, queue, id).await.ok()?;
+
+            let task = Envelope::parse(&message.body).ok()?;
+            let earlier = match &place {
+                Place::Gone => return None,
+                Place::Done => Records::new(client).token_of(id, Some(task.name())).await.ok()?,
+                stored => token_in(stored, task.name()).flatten(),
+            };
+            Some(earlier)
+        };
+
+        let known = timeout(Self::CHECK_TIME, check).await.ok().flatten();
+        let is_known = known.is_some();
+        (Self::InTransaction { earlier: known.flatten() }, is_known)
+    }
+}
+
+impl Tracker {
+    /// Follows the task in `message`.
+    pub fn of_message(queue: &str, message: &Message, handover: &Handover) -> Result<Self, Error> {
+        let envelope = Envelope::parse(&message.body).map_err(no_task_error)?;
+        let token = envelope.record.as_ref().map(|ticket| ticket.token.clone());
+        let id = message.id.as_deref().unwrap_or_default();
+        let tracker = Self::of_task(id, envelope.name(), vec![queue.to_owned()], token.is_some());
+
+        match handover {
+            Handover::Stored => tracker.0.note_stored(token.as_deref()),
+            Handover::Duplicate => tracker.0.note_stored(None),
+            Handover::InTransaction { earlier } => {
+                let mut known = tracker.0.known.lock();
+                known.token = token;
+                known.earlier_token.clone_from(earlier);
+            }
+        }
+        Ok(tracker)
+    }
+
+    /// Like [`Self::of_message`], after a direct send. It stores the record of a new task.
+    #[compile_once]
+    pub async fn of_sent(
+        client: &Client,
+        queue: &str,
+        message: &Message,
+        is_new: bool,
+    ) -> Result<Self, Error> {
+        let handover = if is_new { Handover::Stored } else { Handover::Duplicate };
+        let tracker = Self::of_message(queue, message, &handover)?;
+        let envelope = Envelope::parse(&message.body).map_err(no_task_error)?;
+        let Some(ticket) = &envelope.record else { return Ok(tracker) };
+
+        let result = match is_new {
+            true => {
+                let record = Record::of_task(queue, message, &envelope, ticket);
+                Records::new(client).create(&ticket.token, &record).await
+            }
+            // A later submission can take the ID before the first look.
+            false => find_token(&tracker.0, envelope.name(), client).await.map(drop),
+        };
+        // The task runs all the same, and its worker stores the record.
+        if let Err(error) = result {
+            logging::warn!(%error, "a task is sent, but its record is not stored");
+        }
+        Ok(tracker)
+    }
+}
+
+/// The message and the record of one submission.
+struct Sighting {
+    /// `None` for a task of 0.2.0.
+    token: Option<String>,
+    queue: Option<String>,
+    place: Place,
+    record: Option<Record>,
+}
+
+pub(super) async fn status(target: &Target, task: &str, client: &Client) -> Result<Status, Error> {
+    let Sighting { token, queue, place, record } = sight(target, task, client).await?;
+    let mut status = Status::of(&target.id, Some(task), record.as_ref());
+    status.queue = status.queue.or(queue);
+
+    let ending = record.as_ref().and_then(|record| record.ending.clone());
+    let running = record.as_ref().and_then(|record| record.running);
+    match (place, ending) {
+        (_, Some(Ending::Cancelled)) => Ok(status.ended_as(State::Cancelled)),
+        // Its ID is free only once the worker has completed the message.
+        (Place::Unfinished(Stage::Leased, _), Some(Ending::Done(_))) => Ok(status.open(true)),
+        (_, Some(Ending::Done(stored))) => {
+            let folder = Records::new(client).results(Duration::ZERO);
+            let Some(stored) = stored else { return Ok(status.done(None)) };
+            Ok(status.done(folder.load(&stored).await?))
+        }
+        (Place::Outbox(_), _) => Ok(status.open(false)),
+        (Place::Unfinished(stage, peeked), _) => {
+            // A worker claims ahead, so only the record knows that an attempt has started.
+            let has_started = running == Some(peeked.attempts) || token.is_none();
+            Ok(status.open(stage == Stage::Leased && has_started))
+        }
+        (Place::Dead(_), Some(Ending::Failed(stop))) => Ok(status.stopped(stop)),
+        (Place::Dead(peeked), _) => Ok(status.stopped(stop_of(&peeked))),
+        (place @ (Place::Done | Place::Gone), _) => {
+            let name = token.clone().unwrap_or_else(|| format!("{task}/{}", target.id));
+            Ok(match (sequel::read_result(client, &name).await?, record) {
+                (Some(outcome), _) => status.with_older_outcome(outcome),
+                (None, Some(record)) => {
+                    // What is done under its ID can be a later submission.
+                    let latest = Records::new(client).token_of(&target.id, Some(task)).await?;
+                    let has_successor = latest.is_some() && latest != token;
+                    status_without_message(
+                        status,
+                        record,
+                        matches!(place, Place::Gone) || has_successor,
+                    )
+                }
+                (None, None) => Status { has_ended: target.known().was_stored, ..status },
+            })
+        }
+    }
+}
+
+/// A worker records a success before it completes the message, so this task has had none.
+fn status_without_message(status: Status, record: Record, was_id_freed: bool) -> Status {
+    let was_deleted = was_id_freed || record.is_replacing;
+    match record.ending {
+        Some(Ending::Failed(stop)) => status.stopped(stop),
+        _ if record.is_local => status.open(record.running.is_some()),
+        _ if was_deleted => status.ended_as(State::Cancelled),
+        _ => status.ended_as(State::Unknown),
+    }
+}
+
+pub(super) async fn cancel(target: &Target, task: &str, client: &Client) -> Result<bool, Error> {
+    if !target.has_record {
+        for queue in &target.queues {
+            if place::delete(client, queue, &target.id).await? {
+                return Ok(true);
+            }
+        }
+        return Ok(false);
+    }
+
+    let Sighting { queue, place, .. } = sight(target, task, client).await?;
+    let Some((queue, body)) = queue.zip(place.body()) else { return Ok(false) };
+    let envelope = Envelope::parse(body).map_err(no_task_error)?;
+    let Some(ticket) = &envelope.record else {
+        return place::delete(client, &queue, &target.id).await;
+    };
+
+    let new = Record::of_task(&queue, &Message::default().id(&target.id), &envelope, ticket);
+    let cancel = |record: &mut Record| {
+        record.end(Ending::Cancelled);
+        true
+    };
+    match Records::new(client).update(&ticket.token, &new, &cancel).await {
+        Ok(Record { ending: Some(Ending::Done(_)), .. }) => Ok(false),
+        // No worker starts it now, even if a relay is just moving it.
+        Ok(_) => place::delete(client, &queue, &target.id).await.map(|_| true),
+        // Cancelling is a way to make room.
+        Err(error) if error.is_full() => place::delete(client, &queue, &target.id).await,
+        Err(error) => Err(error),
+    }
+}
+
+async fn sight(target: &Target, task: &str, client: &Client) -> Result<Sighting, Error> {
+    let token = find_token(target, task, client).await?;
+    let own = sight_token(target, task, client, token).await?;
+    if own.place.body().is_some() || own.record.is_some() {
+        target.note_stored(None);
+        return Ok(own);
+    }
+
+    match target.known().earlier_token {
+        Some(earlier) => sight_token(target, task, client, Some(earlier)).await,
+        None => Ok(own),
+    }
+}
+
+/// Reads the record last, because a worker writes it before it ends the message.
+async fn sight_token(
+    target: &Target,
+    task: &str,
+    client: &Client,
+    token: Option<String>,
+) -> Result<Sighting, Error> {
+    let records = Records::new(client);
+    let mut sighting = Sighting { token, queue: None, place: Place::Gone, record: None };
+
+    for queue in &target.queues {
+        let place = Place::anywhere(client, queue, &target.id).await?;
+        if token_in(&place, task).is_some_and(|token| token == sighting.token) {
+            sighting.queue = Some(queue.clone());
+            sighting.place = place;
+            break;
+        }
+        if matches!(place, Place::Done) {
+            sighting.place = place;
+        }
+    }
+
+    let Some(token) = &sighting.token else { return Ok(sighting) };
+    sighting.record = records.read(token).await?;
+    let Some(record) = &sighting.record else { return Ok(sighting) };
+
+    // Its sender has chosen a queue of which the caller does not know.
+    if !target.queues.contains(&record.queue) && !record.is_final() {
+        let place = Place::anywhere(client, &record.queue, &target.id).await?;
+        let is_other =
+            place.body().is_some() && token_in(&place, task) != Some(Some(token.clone()));
+        sighting.place = if is_other { Place::Gone } else { place };
+        sighting.queue = Some(record.queue.clone());
+        sighting.record = records.read(token).await?;
+    }
+    Ok(sighting)
+}
+
+/// Returns the token of the submission that the target follows, if that is known by now.
+async fn find_token(target: &Target, task: &str, client: &Client) -> Result<Option<String>, Error> {
+    if let Some(token) = target.known().token {
+        return Ok(Some(token));
+    }
+
+    for queue in &target.queues {
+        if let Some(token) = token_in(&Place::anywhere(client, queue, &target.id).await?, task) {
+            target.note_stored(token.as_deref());
+            return Ok(token);
+        }
+    }
+
+    let records = Records::new(client);
+    let token = match records.token_of(&target.id, Some(task)).await? {
+        Some(token) => token,
+        None => match records.read(&target.id).await? {
+            Some(record) if record.task.as_deref() == Some(task) => target.id.clone(),
+            _ => return Ok(None),
+        },
+    };
+    target.note_stored(Some(&token));
+    Ok(Some(token))
+}
+
+/// Returns `None` unless the place has a message of this task, and else its token if it has one.
+fn token_in(place: &Place, task: &str) -> Option<Option<String>> {
+    let envelope = Envelope::parse(place.body()?).ok().filter(|found| found.name() == task)?;
+    Some(envelope.record.map(|ticket| ticket.token))
+}
