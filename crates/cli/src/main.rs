@@ -127,6 +127,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Run(arguments) => block_on_all_cores(jobs::run(global, &arguments)),
         Command::Work(arguments) => block_on_all_cores(jobs::work(global, &arguments)),
         Command::Job(arguments) => block_on_all_cores(jobs::manage(global, arguments)),
+        Command::Task(command) => block_on(commands::tasks::run(global, command)),
         Command::Worker(arguments) => block_on(commands::workers::run(global, arguments)),
         Command::Share(arguments) => block_on_all_cores(commands::share::share(global, &arguments)),
         Command::ShareVerb(ShareVerb::List) => block_on(commands::share::list(global)),

@@ -33,6 +33,7 @@ use crate::commands::share::{FetchArguments, ShareArguments, ShareVerb};
 use crate::commands::sim::SimArguments;
 use crate::commands::snapshot::SnapshotCommand;
 use crate::commands::status::StatusArguments;
+use crate::commands::tasks::TaskCommand;
 use crate::commands::txn::TxnCommand;
 use crate::commands::users::auth::AuthCommand;
 use crate::commands::users::role::RoleCommand;
@@ -101,6 +102,9 @@ pub(crate) enum Command {
     /// List, retry and cancel jobs, and print their results
     #[command(alias = "jobs")]
     Job(JobsArguments),
+    /// Show or cancel a task or a flow by its ID
+    #[command(subcommand)]
+    Task(TaskCommand),
     /// List and drain the workers of queues, tasks, jobs and schedules
     #[command(alias = "workers")]
     Worker(WorkersArguments),

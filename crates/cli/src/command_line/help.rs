@@ -7,7 +7,7 @@ use super::{Arguments, verbs};
 /// The top-level commands under their headings, most common first.
 pub(crate) const COMMAND_GROUPS: [(&str, &[&str]); 9] = [
     ("Coordinate services", &["lock", "elect", "kv", "txn"]),
-    ("Spread work", &["run", "work", "job", "queue", "cron", "outbox", "worker"]),
+    ("Spread work", &["run", "work", "job", "queue", "task", "cron", "outbox", "worker"]),
     ("Engines", &["engine", "doctor", "console", "schema"]),
     ("Peer to peer", &["share", "fetch", "gossip"]),
     ("Run a server", &["dev", "serve", "etcd"]),

@@ -33,6 +33,7 @@ pub(crate) mod share;
 pub(crate) mod sim;
 pub(crate) mod snapshot;
 pub(crate) mod status;
+pub(crate) mod tasks;
 pub(crate) mod txn;
 pub(crate) mod users;
 pub(crate) mod watch;

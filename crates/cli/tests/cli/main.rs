@@ -68,6 +68,7 @@ mod snapshot;
 mod stores;
 mod support;
 mod switch_guide;
+mod tasks;
 mod text;
 mod tls;
 mod traces;

@@ -1,13 +1,14 @@
-//! Looks an ID up in all queues, and among the sagas.
+//! Looks an ID up in all queues, among the sagas, and among the records of tasks and flows.
 
 use althing::queue::{Found, GroupName, Message};
+use althing::tasks::Status;
 use althing::{Error, ErrorKind};
 use maud::{Markup, html};
 
 use super::listing::{Item, Tab};
 use super::queues::fields;
 use super::sagas::Saga;
-use super::{message, messages};
+use super::{message, messages, record};
 use crate::cache;
 use crate::html::format::quoted;
 use crate::html::parts::{Tone, badge, named_link, show};
@@ -21,6 +22,13 @@ type Hit = (GroupName, Found);
 struct Search {
     hits: Vec<Hit>,
     saga: Option<Saga>,
+    records: Vec<Status>,
+}
+
+impl Search {
+    const fn is_empty(&self) -> bool {
+        self.hits.is_empty() && self.saga.is_none() && self.records.is_empty()
+    }
 }
 
 pub(super) async fn page(view: &View) -> Markup {
@@ -33,7 +41,9 @@ pub(super) async fn page(view: &View) -> Markup {
                     (saga.kind) " " (named_link(&view.link_to("saga", id), id)) " "
                     (saga.state(view))
                 }
-            } @else if found.hits.is_empty() { (nothing(view, id)) }
+            }
+            @for status in &found.records { (record::show(view, status)) }
+            @if found.is_empty() { (nothing(view, id)) }
         }
     })
 }
@@ -108,11 +118,13 @@ async fn search(servers: &Servers, id: &str) -> Result<Search, Error> {
         Err(error) if matches!(error.kind(), ErrorKind::Input | ErrorKind::Unsupported) => {}
         Err(error) => gap = Some(error),
     }
+    found.records =
+        record::load(servers, id).await.map_err(|error| gap = Some(error)).unwrap_or_default();
     let names =
         servers.health.groups().await.map_err(|error| gap = Some(error)).unwrap_or_default();
     let look = |name| async move { Ok(in_group(servers, name, id).await) };
     for hit in cache::all(names.iter().map(look).collect()).await? {
         found.hits.extend(hit.map_err(|error| gap = Some(error)).unwrap_or_default());
     }
-    gap.filter(|_| found.hits.is_empty() && found.saga.is_none()).map_or(Ok(found), Err)
+    gap.filter(|_| found.is_empty()).map_or(Ok(found), Err)
 }

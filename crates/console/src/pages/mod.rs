@@ -16,6 +16,7 @@ mod outbox;
 mod overview;
 pub(crate) mod queue;
 mod queues;
+mod record;
 mod saga;
 mod sagas;
 mod schedules;

@@ -110,12 +110,17 @@ async fn a_read_only_session_tells_a_blocked_or_demoted_postgres() {
          {psql} \"CREATE USER looker PASSWORD 'pw' IN ROLE pg_read_all_data\"
          {psql} 'ALTER USER looker SET default_transaction_read_only = on'"
     ));
+    let tasks = althing_conformance::connect(&url).await.tasks("numbers");
+    let hour = std::time::Duration::from_hours(1);
+    let sending = tasks.send(&crate::tasks::Power { exponent: 1 }).id("power-1").delay(hour);
+    sending.submit(hour).await.expect("it is stored").cancel().await.expect("it is deleted");
     let worker = monitored(&mut stage, "queue run mail", "-- true");
     let relay = monitored(&mut stage, &format!("outbox relay --from '{url}'"), "");
     stage.engine = format!("postgres://looker:pw@{}", url.split_once('@').expect("a user").1);
     let console = Console::start(&stage.engine, &["--outbox", &stage.engine]);
     console.wait_for("/", "Nothing needs attention");
     console.wait_for("/find?id=order-7", "Scheduled");
+    console.wait_for("/find?id=power-1", "Cancelled");
 
     stage.run(&format!("{psql} 'ALTER TABLE althing_outbox RENAME TO other'"));
     responds(relay, "/readyz", 503, "cannot relay");
