@@ -35,8 +35,6 @@ known_faults! {
         PausedTurnsAreUnseen breaks HealthNamesStall with Sagas, TurnsStayPaused;
     a_deadline_that_comes_early:
         DeadlineIsRoundedDown breaks DeadlineIsKept with Deadlines;
-    a_panic_that_escapes_the_attempts:
-        PanicEscapesStepAttempts breaks StepAttemptLimit with PanickingSteps, StepAttempts;
 }
 
 macro_rules! planted_bugs {
@@ -69,6 +67,7 @@ planted_bugs! {
     a_task_that_a_stop_fails: InterruptedTaskFails breaks OneResult with Jobs, Stops;
     a_lost_turn: SweepSendsNoTurn breaks WorkEnds with Sagas, Faults;
     a_refusal_that_counts_as_done: RefusalCountsAsDone breaks BooksAddUp with Refusals;
+    a_failure_that_a_flow_misses: FlowMissesFailure breaks FailureCallsBack with RejectedTasks;
 }
 
 fn hunt(draw: impl Fn(u64) -> Mix, rule: Rule, switches: &[Switch]) {

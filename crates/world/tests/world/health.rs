@@ -75,7 +75,7 @@ async fn is_true(finding: &Finding, health: &Health) -> Result<bool, Error> {
     Ok(match finding.problem {
         Problem::DeadMessages => world::engine().queue(&finding.name).counts().await?.dead > 0,
         Problem::FailuresDeleted => world::has_met(&[Switch::DeadLimits]),
-        Problem::Expiring => world::has_met(&[Switch::Expiry]),
+        Problem::Expiring => world::has_met(&[Switch::Expiry, Switch::ExpiringTasks]),
         Problem::WorkerErrors => do_errors_end(health).await,
         Problem::JobFailed => jobs::has_failed_tasks().await?,
         Problem::MissingResults => world::has_met(&[Switch::EngineGoesBack]),

@@ -10,6 +10,7 @@
 mod driver;
 mod entropy;
 mod finds;
+mod flows;
 mod health;
 mod jobs;
 mod ledger;

@@ -81,6 +81,16 @@ switches! {
     OperatorPurgesTurns 15 needs Sagas,
     OperatorReceivesTurns 15 needs Sagas,
 
+    Flows 25,
+    Groups 70 needs Flows,
+    LargeResults 25 needs Flows,
+    RejectedTasks 40 needs Flows,
+    RetriedTasks 50 needs Flows,
+    ExpiringTasks 25 needs Flows,
+    OperatorCancelsFlows 25 needs Flows,
+    OperatorPurgesFlows 15 needs Flows,
+    OperatorReplaysFlows 40 needs Flows,
+
     Faults 80,
     Deaths 45 needs Faults,
     Stops 25 needs Faults,
@@ -105,8 +115,8 @@ switches! {
 }
 
 impl Switch {
-    pub(crate) const SUBJECTS: [Self; 5] =
-        [Self::Locks, Self::Queues, Self::Schedules, Self::Jobs, Self::Sagas];
+    pub(crate) const SUBJECTS: [Self; 6] =
+        [Self::Locks, Self::Queues, Self::Schedules, Self::Jobs, Self::Sagas, Self::Flows];
 }
 
 /// A fault of the library that is not mended yet. A seed avoids or overlooks it, unless it hunts
@@ -119,7 +129,6 @@ pub(crate) enum KnownFault {
     TakenTurnStopsSaga,
     PausedTurnsAreUnseen,
     DeadlineIsRoundedDown,
-    PanicEscapesStepAttempts,
 }
 
 impl KnownFault {

@@ -26,6 +26,11 @@ pub(crate) enum Rule {
     CancelUndoes,
     DeadlineIsKept,
     SettledCallRests,
+    RecordTellsTruth,
+    StepGetsItsInput,
+    StepRunsOnce,
+    FailureCallsBack,
+    DeathIsReported,
     WorkEnds,
     NoIdleSlot,
     RequestsAreBounded,
@@ -55,6 +60,8 @@ impl Rule {
                 | Self::UndoOrder
                 | Self::CancelUndoes
                 | Self::DeadlineIsKept
+                | Self::RecordTellsTruth
+                | Self::FailureCallsBack
         )
     }
 
@@ -90,6 +97,11 @@ impl Rule {
             Self::StepAttemptLimit => "A step's settings replace the attempts of its task.",
             Self::DeadlineIsKept => "A saga is undone after its time, and not before.",
             Self::SettledCallRests => "The coordinator makes no call that an operator has settled.",
+            Self::RecordTellsTruth => "The state and the result of a submission are true.",
+            Self::StepGetsItsInput => "A step gets the result of the stage before it.",
+            Self::StepRunsOnce => "Each step is sent once.",
+            Self::FailureCallsBack => "A flow sends its callback when a step is dead or expired.",
+            Self::DeathIsReported => "The hook for the dead learns of each dead task.",
             Self::WorkEnds => "When the faults stop, all work ends.",
             Self::NoIdleSlot => "A worker with a free slot takes a message that may start.",
             Self::RequestsAreBounded => "Each piece of work costs a bounded number of requests.",

@@ -13,7 +13,9 @@ use tracing::Level;
 use crate::mix::{Mix, Switch};
 use crate::rules::Rule;
 use crate::world::{self, FAULTS_END, has, require};
-use crate::{entropy, finds, health, jobs, locks, machines, network, queues, sagas, schedules};
+use crate::{
+    entropy, finds, flows, health, jobs, locks, machines, network, queues, sagas, schedules,
+};
 
 pub(crate) const ENGINE_URL: &str = "mem:world";
 /// The time after the faults within which all work must end.
@@ -50,9 +52,10 @@ async fn simulate() {
     let locks = has(Switch::Locks).then(locks::start);
     let schedules = has(Switch::Schedules).then(schedules::start);
     let jobs = has(Switch::Jobs).then(jobs::start);
+    let flows = has(Switch::Flows).then(flows::start);
     let (steps, coordinator) = has(Switch::Sagas).then(sagas::start).unzip();
 
-    let services = [queues, locks, schedules, jobs, steps].into_iter().flatten().flatten();
+    let services = [queues, locks, schedules, jobs, flows, steps].into_iter().flatten().flatten();
     machines::start("web", &Vec::from_iter(services));
     machines::start("txn", coordinator.as_slice());
     machines::disturb();
@@ -83,6 +86,9 @@ async fn finish() -> Result<(), Error> {
     }
     if has(Switch::Sagas) {
         sagas::finish().await?;
+    }
+    if has(Switch::Flows) {
+        flows::finish().await?;
     }
     if has(Switch::Queues) {
         queues::finish().await?;

@@ -73,9 +73,7 @@ pub(super) fn settle(step: Step, operation: Operation) {
 pub(super) async fn apply(step: Step, process: Arc<str>, attempt: Attempt) -> Result<(), Failure> {
     let starts = start(step, Operation::Do, &process);
     let is_limited = has(Switch::StepAttempts) && !super::is_past_pivot(step.step);
-    let is_excused =
-        has(Switch::PanickingSteps) && !world::hunts(KnownFault::PanicEscapesStepAttempts);
-    if is_limited && !is_excused && !world::has_had_faults() {
+    if is_limited && !world::has_had_faults() {
         world::meet(Switch::StepAttempts);
         require!(StepAttemptLimit, starts <= STEP_ATTEMPTS, "{step:?} starts {starts} times");
     }
