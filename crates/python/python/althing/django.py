@@ -107,7 +107,8 @@ class Backend(_BaseBackend):  # type: ignore[misc]
         return next((record for record in found if record.details), None)
 
     def _from_record(self, id: str, record: _althing.Status) -> Any:
-        assert record.task and record.details and record.arguments
+        if not (record.task and record.details and record.arguments):
+            raise import_module(f"{_package}.exceptions").TaskResultDoesNotExist(id)
         task = import_string(record.task).using(backend=self.alias, **_codec.decode(record.details))
         args, kwargs = map(_codec.decode, record.arguments)
         sent, first_started, last_started, ended = map(_as_datetime, record.times)
@@ -138,8 +139,8 @@ class Backend(_BaseBackend):  # type: ignore[misc]
         if record:
             result = self._from_record(attempt.id, record)
         else:
-            result = self._older.load(attempt.id) or self._new_result(task, attempt.id, args, kwargs)
-            result = _as_started(result)
+            older = self._older.load(attempt.id)
+            result = _as_started(older or self._new_result(task, attempt.id, args, kwargs))
 
         _signals.task_started.send(type(self), task_result=result)
         context = [_base.TaskContext(task_result=result)] if task.takes_context else []
@@ -230,7 +231,8 @@ def _as_started(result: Any) -> Any:
 
 def _as_datetime(seconds: float | None) -> datetime | None:
     """Returns it as `timezone.now` would."""
-    return None if seconds is None else datetime.fromtimestamp(seconds, UTC if settings.USE_TZ else None)
+    zone = UTC if settings.USE_TZ else None
+    return None if seconds is None else datetime.fromtimestamp(seconds, zone)
 
 
 def _task_error(reason: str, trace: str | None, path: str | None) -> Any:

@@ -22,6 +22,9 @@ use super::step::{self, TICKET_HEADER};
 /// How long the hook for the dead can hold a message.
 const HOOK_TIME_MAX: Duration = Duration::from_secs(30);
 
+/// What a handler does in one attempt.
+pub(super) type Work = BoxFuture<'static, Result<(), Failure>>;
+
 /// Learns of each dead task.
 pub type DeathHook = Arc<dyn Fn(DeadTask) -> BoxFuture<'static, ()> + Send + Sync>;
 
@@ -162,7 +165,7 @@ impl Special {
     pub(super) async fn run(
         &self,
         mut attempt: Attempt,
-        handler: impl FnOnce(Attempt) -> BoxFuture<'static, Result<(), Failure>>,
+        handler: impl FnOnce(Attempt) -> Work,
     ) -> Result<(), Failure> {
         let Attempts { client, plans, .. } = &*self.shared;
         if self.admission.is_followed {

@@ -11,15 +11,15 @@ use althing_engine_api::sync::Mutex;
 use althing_work::queue::{ConsumerBuilder, Policy};
 use althing_work::work::{Attempt, Consuming, Failure, Worker};
 use futures_util::FutureExt as _;
-use futures_util::future::{BoxFuture, ready};
+use futures_util::future::ready;
 
-use super::attempts::DeathHook;
+use super::attempts::{DeathHook, Work};
 use super::{DeadTask, Handler, Registry, Task, Tasks, format};
 
 /// Maximum number of unknown fields that a worker logs of one task.
 const WARNED_FIELDS_MAX: usize = 100;
 
-type Decoding = Arc<dyn Fn(Attempt) -> BoxFuture<'static, Result<(), Failure>> + Send + Sync>;
+type Decoding = Arc<dyn Fn(Attempt) -> Work + Send + Sync>;
 
 /// The handlers of one queue, with their state. [`Tasks::handlers`] creates it.
 #[must_use = "call `run` to start them"]
@@ -68,8 +68,8 @@ impl<S: Clone + Send + Sync + 'static> Handlers<S> {
         self.add(move |task, attempt| handler(task, state.clone(), attempt).boxed())
     }
 
-    /// Calls `hook` for each task that is about to be dead, also by a panic or a crash. After a crash
-    /// of this worker, it can learn of one death twice.
+    /// Calls `hook` for each task that is about to be dead, also by a panic or a crash. After a
+    /// crash of this worker, it can learn of one death twice.
     pub fn on_dead<F>(self, hook: impl Fn(DeadTask) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = ()> + Send + 'static,
@@ -114,7 +114,7 @@ impl<S: Clone + Send + Sync + 'static> Handlers<S> {
 
     fn add<T: Task>(
         mut self,
-        handler: impl Fn(T, Attempt) -> BoxFuture<'static, Result<(), Failure>> + Send + Sync + 'static,
+        handler: impl Fn(T, Attempt) -> Work + Send + Sync + 'static,
     ) -> Self {
         let logged = Mutex::default();
         let handler: Decoding = Arc::new(move |attempt| {

@@ -11,9 +11,8 @@ use althing_work::queue::operating::most_similar_name;
 use althing_work::queue::{Consumer, ConsumerBuilder, Delivery, KnownTasks, Policy};
 use althing_work::work::{Attempt, Consuming, Failure};
 use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
 
-use super::attempts::{Admission, Attempts, DeathHook, Obstacle, Special};
+use super::attempts::{Admission, Attempts, DeathHook, Obstacle, Special, Work};
 use super::envelope::{Envelope, FIRST_VERSION};
 use super::followed::Followed;
 use super::format::UndecodedTask;
@@ -27,9 +26,6 @@ const UNKNOWN_TASK_DELAYS: (Duration, Duration) =
 const UNKNOWN_TASK_SPACING: Duration = Duration::from_millis(10);
 /// Maximum number of unknown names that a worker logs.
 const WARNED_NAMES_MAX: usize = 100;
-
-/// What a handler does in one attempt.
-type Work = BoxFuture<'static, Result<(), Failure>>;
 
 /// The known tasks by name, each with a value for its handler.
 #[derive(Debug)]

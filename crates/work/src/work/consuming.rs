@@ -46,6 +46,9 @@ struct IntakeRules {
     awaits_outbox: bool,
 }
 
+/// The value for a handler, and what learns of the end of its attempt.
+type Admitted<T> = (T, Option<Concluder>);
+
 /// A message with a slot, and with what its admission has found.
 struct AdmittedMessage<T> {
     delivery: Delivery,
@@ -113,7 +116,7 @@ impl Consuming {
     #[doc(hidden)]
     pub async fn run_with_admission<T: Send + 'static, F>(
         self,
-        admit: impl Fn(&mut Delivery) -> Result<(T, Option<Concluder>), Failure> + Send + Sync + 'static,
+        admit: impl Fn(&mut Delivery) -> Result<Admitted<T>, Failure> + Send + Sync + 'static,
         handler: impl Fn(T, Attempt) -> F + Send + Sync + 'static,
     ) -> Result<(), Error>
     where
@@ -192,7 +195,7 @@ fn runner(worker: &Worker, consumer: &Consumer) -> Arc<SourceRunner> {
 
 async fn run_attempt<T, F: Future<Output = Result<(), Failure>>>(
     run: Arc<SourceRunner>,
-    offer: AdmittedMessage<(T, Option<Concluder>)>,
+    offer: AdmittedMessage<Admitted<T>>,
     shared: Arc<(impl Fn(T, Attempt) -> F, Semaphore)>,
     confirms: bool,
 ) -> Result<(), Error> {

@@ -12,7 +12,7 @@ from .._base import LazySession
 from .._database import Build, execute, execute_async
 from .._url import DatabaseUrl
 from ..aio import _loop
-from ..records import Duration, Message
+from ..records import Duration
 from ..tasks._transport import enter_hooks, insertion
 from ._step import Step, seconds
 

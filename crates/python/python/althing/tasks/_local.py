@@ -68,7 +68,9 @@ class LocalAttempt:
     def done(self) -> None:
         self.outcome = "done"
 
-    def retry(self, reason: str, _delay: Duration | None, trace: str | None, kind: str | None) -> None:
+    def retry(
+        self, reason: str, _delay: Duration | None, trace: str | None, kind: str | None
+    ) -> None:
         self.outcome = "dead" if self.is_last else "retry"
         self.failure = reason, trace, kind
 

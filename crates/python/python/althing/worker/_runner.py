@@ -10,7 +10,7 @@ import select
 import signal
 import threading
 import time
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from contextvars import Context, copy_context
@@ -22,7 +22,8 @@ from .._base import describe
 from .._green import expected_hub
 from .._system import peak_memory
 from ..aio._loop import wait
-from ..tasks import Tasks, _deaths
+from ..records import Policy
+from ..tasks import Task, Tasks, _deaths
 from ._process import Watchdog, handle_until_fork
 from ._running import Running
 
@@ -54,10 +55,7 @@ class Runner:
         self._running: set[Running] = set()
         self._awaited: set[asyncio.Task[None]] = set()
         """The loop itself keeps no task alive."""
-        sources = [
-            (queue._native, {name: (it._rules.policy, it._rules.version) for name, it in tasks.items()})
-            for tasks, queue in self._queues.values()
-        ]
+        sources = [(queue._native, _rules_of(tasks)) for tasks, queue in self._queues.values()]
         connection = next(iter(queues.values()))._connection
         slots = max(limits.concurrency, limits.threads)
         grace = max(limits.grace, 0) if limits.grace < math.inf else None
@@ -206,3 +204,7 @@ class Runner:
                 self._loop = asyncio.new_event_loop()
                 threading.Thread(target=run, args=[self._loop], name="tasks", daemon=True).start()
         return self._loop
+
+
+def _rules_of(tasks: Mapping[str, Task[..., Any]]) -> dict[str, tuple[Policy, int]]:
+    return {name: (task._rules.policy, task._rules.version) for name, task in tasks.items()}
