@@ -12,7 +12,7 @@ use crate::sql::outbox::Statements;
 pub use crate::sql::outbox::{
     Backlog, CHANNEL, Dialect, Notifications, Pending, Selection, Share, Table,
 };
-pub use crate::sql::outbox_row::{encode_headers, store_header};
+pub use crate::sql::outbox_row::{bytes_max, encode_headers, store_header};
 
 impl Table {
     /// Prepares connections to the database of an engine URL.

@@ -58,8 +58,8 @@ impl Tracker {
     }
 
     #[staticmethod]
-    fn of_flow(id: &str, queues: Vec<String>) -> Self {
-        Self(binding::Tracker::of_flow_id(id, queues))
+    fn of_flow(id: &str) -> Self {
+        Self(binding::Tracker::of_flow_id(id))
     }
 
     /// `earlier` is what [`Self::check_transaction`] has returned.

@@ -156,12 +156,11 @@ def test_each_task_has_its_own_retries_and_a_result_says_how_it_has_ended(worker
     with pytest.raises(TimeoutError):
         waiting.result(0.05)
     assert waiting.cancel()
+    expired = add.options(expires=0).step(1)
     failures = {
         "cancelled": waiting,
         "expired": add.options(expires=0).submit(1, 2),
-        "`test_task_flows.add`: the message has expired": chain(add.call(1, 2), add.options(expires=0).step(1)).submit(
-            keep_result=60
-        ),
+        "add`: the message has expired": chain(add.call(1, 2), expired).submit(keep_result=60),
         "OSError: 3": fail.submit(True),
         "KeyError: 1": chain(fail.call(False), add.call(1, 2)).submit(keep_result=60),
     }
@@ -299,18 +298,24 @@ def test_a_task_in_the_outbox_has_a_state_and_can_be_cancelled(worker: Any, url:
         database.executescript(";".join(outbox.schema("sqlite")))
         with database:
             cancelled = report.options(id="report", transaction=database).submit("February")
-            flow = chain(add.call(1, 2), add.step(3)).submit(keep_result=60, transaction=database)
+            steps = chain(add.call(1, 2), add.step(3))
+            flow = steps.submit(id="sum", keep_result=60, transaction=database)
+            with pytest.raises(althing.InvalidInput, match="the limit is"):
+                report.options(transaction=database).send("x" * (2 << 20))
+            add.options(replace="page", transaction=database).send("ol", "der")
             assert (cancelled.done(), cancelled.status().state) == (False, "unknown")
         with database:
             database.execute("CREATE TABLE orders (id)")
             assert not report.options(id="report", transaction=database).send("a duplicate")
         assert [it.status().state for it in [cancelled, flow]] == ["waiting"] * 2
         assert report.submitted("report").cancel()
+        newer = add.options(replace="page", delay=1).submit("new", "er")
         with database:
             march = report.options(id="report", transaction=database).submit("March")
 
     with worker("-j1"):
         assert (march.result(TIMEOUT), flow.result(TIMEOUT)) == ("March", 6)
+        assert newer.result(TIMEOUT) == "newer"
     assert march.status() == althing.tasks.Status("done", {"month": "March"}, None)
     assert cancelled.status().state == "cancelled"
 

@@ -275,6 +275,16 @@ async fn a_cancelled_flow_leaves_no_step_and_no_plan() -> Result<(), Error> {
     assert_eq!(state(&site.tasks.flow("import")).await, State::Cancelled);
     assert_eq!(site.keys("althing/task-plans/").await, 0);
     assert!(!site.tasks.flow("other").cancel().await?);
+
+    // Its ID is free, and so is that of a failed flow once that is cancelled.
+    for (value, state_after_work) in [("reject", State::Failed), ("mended", State::Done)] {
+        let flow =
+            Flow::from(site.tasks.call(&echo(value))).id("import").submit(&site.althing).await?;
+        assert_eq!(site.work().await[0], value);
+        assert_eq!(state(&site.tasks.flow("import")).await, state_after_work);
+        assert_eq!(flow.cancel().await?, state_after_work == State::Failed);
+    }
+    assert_eq!(site.tasks.queue().counts().await?.dead, 0);
     Ok(())
 }
 
@@ -301,7 +311,8 @@ async fn a_flow_of_the_last_release_finishes_and_its_results_are_read() -> Resul
     let site = Site::new();
     let options = json!({ "key": null, "headers": {}, "delay": 0, "expires": null });
     let callback = json!({
-        "task": "echo", "queue": "work", "arguments": "[[],{}]", "takes_input": true, "options": options,
+        "task": "echo", "queue": "work", "arguments": "[[],{}]", "takes_input": true,
+        "options": options,
     });
     let after = json!({ "id": "run", "rest": [callback], "keep": 60 });
     let sequel = json!({ "id": "run.1.4", "rest": [], "keep": null, "group": [after, 4, 5] });

@@ -96,9 +96,7 @@ impl Target {
         }
         found.pop().ok_or_else(|| {
             Failure::new(Kind::NotFound, format!("no record has the ID `{}`", self.id))
-                .cause(
-                    "a task has one only if it keeps its result, and once it has left the outbox",
-                )
+                .cause("a task has one only if it keeps its result")
                 .hint("`althing queue peek QUEUE` lists all unfinished tasks")
         })
     }

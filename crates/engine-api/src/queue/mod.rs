@@ -32,7 +32,7 @@ pub use pace::Pace;
 pub use peek::{Found, Peeked, Stage};
 pub use status::{Status, Totals};
 #[doc(hidden)]
-pub use unrelayed::Unrelayed;
+pub use unrelayed::{Rows, Unrelayed};
 
 use std::fmt;
 use std::sync::Arc;

@@ -178,6 +178,21 @@ impl Dialect {
         }
     }
 
+    /// Returns the statement that writes a row.
+    #[doc(hidden)]
+    pub const fn insertion(self) -> &'static str {
+        match self {
+            Self::Postgres => {
+                "INSERT INTO althing_outbox (queue, body, id, order_key, headers, delay_ms)
+                 VALUES ($1, $2, $3, $4, $5, $6)"
+            }
+            Self::MySql | Self::Sqlite => {
+                "INSERT INTO althing_outbox (queue, body, id, order_key, headers, delay_ms)
+                 VALUES (?, ?, ?, ?, ?, ?)"
+            }
+        }
+    }
+
     /// Stands for the only argument of a statement.
     pub(super) const fn placeholder(self) -> &'static str {
         if matches!(self, Self::Postgres) { "$1" } else { "?" }

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use althing_engine_api::queue::{GroupName, Message};
+use althing_engine_api::engine::Wakes;
+use althing_engine_api::queue::{BATCH_BYTES_MAX, GroupName, Message, QueueGuarantees};
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use serde_json::Value as Json;
 
@@ -24,6 +25,13 @@ pub fn store_header(engine: &EngineUrl) -> Option<String> {
 
 pub(super) fn store_header_of_prefix(prefix: &str) -> String {
     format!("{STORE_HEADER}{prefix})")
+}
+
+/// Returns the size that a row may have. Only for a task is the engine of its queue known.
+pub fn bytes_max(message: &Message) -> usize {
+    let store = message.headers.keys().find(|name| name.starts_with(STORE_HEADER));
+    let of_sql_engine = QueueGuarantees::complete(Wakes::Told).message_bytes_max;
+    store.map_or(BATCH_BYTES_MAX, |name| of_sql_engine + Message::default().header(name, "").size())
 }
 
 /// Encodes headers for the column `headers`. Prefers lines, which older relays can read too. Uses

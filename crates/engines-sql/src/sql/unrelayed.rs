@@ -3,18 +3,20 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use althing_engine_api::queue::Unrelayed;
+use althing_engine_api::queue::{Message, Rows, Unrelayed};
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind};
 use althing_macros::prove_send_once;
 use async_trait::async_trait;
 
-use super::Row;
 use super::outbox::{Dialect, Selection, Statements, Table};
-use super::outbox_row::store_header_of_prefix;
+use super::outbox_row::{encode_headers, store_header_of_prefix};
+use super::{Row, Value};
 
 /// How long a sender believes that there is no outbox.
 const ABSENCE_LIFETIME: Duration = Duration::from_secs(10);
+/// Maximum number of rows that one query returns.
+const ROWS_MAX: usize = 16;
 
 #[derive(Debug)]
 pub(crate) struct OwnOutbox {
@@ -29,19 +31,26 @@ impl OwnOutbox {
         Self { table: Table { database, dialect, store_header }, absent_at: Mutex::default() }
     }
 
-    /// Returns the number and the body of the oldest rows. Without an ID, any row fits.
-    async fn select(&self, queue: &str, id: Option<&str>, limit: usize) -> Result<Vec<Row>, Error> {
+    /// Returns the number, the queue and the body of the oldest rows.
+    async fn select(
+        &self,
+        queue: Option<&str>,
+        rows: Rows<'_>,
+        limit: usize,
+    ) -> Result<Vec<Row>, Error> {
         let Table { dialect, store_header, .. } = &self.table;
-        let (is_pending, _) = dialect.condition(Selection::Only(queue, 0), store_header.as_deref());
-        let placeholder = dialect.placeholder();
+        let selection = queue.map_or(Selection::Except(&[]), |name| Selection::Only(name, 0));
+        let (is_pending, _) = dialect.condition(selection, store_header.as_deref());
         // MySQL returns numbers as text unless the query has an argument.
-        let (fits, argument) = match id {
-            Some(id) => (format!("id = {placeholder}"), id),
-            None => (format!("queue = {placeholder}"), queue),
+        let (comparison, argument) = match rows {
+            Rows::All => ("queue <>", ""),
+            Rows::Id(id) => ("id =", id),
+            Rows::Key(key) => ("order_key =", key),
         };
         let query = format!(
-            "SELECT seq, body FROM althing_outbox
-              WHERE {is_pending} AND {fits} ORDER BY seq LIMIT {limit}"
+            "SELECT seq, queue, body FROM althing_outbox
+              WHERE {is_pending} AND {comparison} {} ORDER BY seq LIMIT {limit}",
+            dialect.placeholder()
         );
 
         let rows = match self.table.exists().await? {
@@ -59,30 +68,42 @@ impl OwnOutbox {
 #[async_trait]
 #[prove_send_once]
 impl Unrelayed for OwnOutbox {
-    async fn find(&self, queue: &str, id: &str) -> Result<Option<Vec<u8>>, Error> {
-        self.select(queue, Some(id), 1).await?.pop().map(|mut row| row.take_bytes(1)).transpose()
+    async fn find(
+        &self,
+        queue: Option<&str>,
+        rows: Rows<'_>,
+    ) -> Result<Vec<(String, Vec<u8>)>, Error> {
+        let read = |mut row: Row| Ok((row.text(1)?, row.take_bytes(2)?));
+        self.select(queue, rows, ROWS_MAX).await?.into_iter().map(read).collect()
     }
 
-    async fn has_id(&self, queue: &str, id: &str) -> Result<bool, Error> {
+    async fn has(&self, queue: &str, rows: Rows<'_>) -> Result<bool, Error> {
         let is_absent = self.absent_at.lock().is_some_and(|at| at.elapsed() < ABSENCE_LIFETIME);
-        Ok(!is_absent && self.find(queue, id).await?.is_some())
+        Ok(!is_absent && !self.select(Some(queue), rows, 1).await?.is_empty())
     }
 
-    async fn has_any(&self, queue: &str) -> Result<bool, Error> {
-        Ok(!self.select(queue, None, 1).await?.is_empty())
+    async fn append(&self, queue: &str, mut message: Message) -> Result<(), Error> {
+        message.headers.extend(self.table.store_header.clone().map(|name| (name, String::new())));
+        let headers = encode_headers(&message);
+        let Message { body, id, key, delay, .. } = message;
+
+        // A relay takes an empty text for none.
+        let [id, key] = [id, key].map(|text| Value::from(text.unwrap_or_default()));
+        let delay_ms =
+            Value::Number(delay.as_micros().div_ceil(1000).try_into().unwrap_or(i64::MAX));
+        let row = vec![queue.into(), body.into(), id, key, headers.into(), delay_ms];
+        self.table.run(self.table.dialect.insertion().to_owned(), row).await.map(drop)
     }
 
     async fn withdraw(&self, queue: &str, id: &str) -> Result<bool, Error> {
-        const ROWS_PER_ROUND: usize = 16;
-
         let mut has_found = false;
         loop {
-            let rows = self.select(queue, Some(id), ROWS_PER_ROUND).await?;
+            let rows = self.select(Some(queue), Rows::Id(id), ROWS_MAX).await?;
             let numbers = rows.iter().map(|row| row.number(0)).collect::<Result<Vec<_>, _>>()?;
             self.table.delete(&numbers).await?;
 
             has_found |= !numbers.is_empty();
-            if numbers.len() < ROWS_PER_ROUND {
+            if numbers.len() < ROWS_MAX {
                 return Ok(has_found);
             }
         }

@@ -61,6 +61,7 @@ pub(super) fn run(
             Value::Flag(flag) => statement.raw_bind_parameter(index, flag)?,
             Value::Number(number) => statement.raw_bind_parameter(index, number)?,
             Value::Text(text) => statement.raw_bind_parameter(index, text)?,
+            Value::Bytes(bytes) => statement.raw_bind_parameter(index, bytes)?,
             _ => unreachable!("the outbox has no other arguments"),
         }
     }

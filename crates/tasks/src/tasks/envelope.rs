@@ -11,7 +11,7 @@ use althing_engine_api::{Error, ErrorKind};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::flow::{Plan, Position};
+use super::flow::{FlowStart, Position};
 use super::record::{Time, new_token};
 use super::sequel;
 use super::value::{Value, types_of};
@@ -43,7 +43,7 @@ pub(super) struct Envelope<'a> {
     pub(super) step: Option<Box<Position>>,
     /// A flow that a transaction has submitted. Such a message has no handler.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) start: Option<Box<Plan>>,
+    pub(super) start: Option<Box<FlowStart>>,
     /// What follows it, in the form of 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) sequel: Option<Box<RawValue>>,

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_client::{Client, logging};
+use althing_engine_api::Error;
 use althing_engine_api::support::planted::{Bug, planted};
-use althing_engine_api::{Error, ErrorKind};
 use althing_work::queue::Message;
 use althing_work::work::{FailureAction, Outputs, Verdict};
 use serde_json::value::RawValue;
 use tokio::time::sleep;
 
 use super::envelope::{Envelope, no_task_error, with_input};
-use super::flow::{FlowRun, Joins, Parcel, Plan, Plans, Position, send_parcels};
+use super::flow::{FlowRun, Joins, Parcel, Plans, Position};
 use super::record::{AttemptError, Ending, Record, Records, Stop, Time};
 use super::sequel::Sequel;
 use super::stored::unreadable_error;
@@ -81,8 +81,8 @@ impl Followed {
         let mut envelope = Envelope::parse(&message.body).map_err(no_task_error)?;
         let mut outputs = Outputs::default();
 
-        let follower = if let Some(plan) = envelope.start.take() {
-            return start_flow(client, (*plan).into()).await.map(|()| None);
+        let follower = if let Some(start) = envelope.start.take() {
+            return start.run(client).await.map(|()| None);
         } else if let Some(ticket) = &envelope.record {
             outputs.takes_result = true;
             let record = Record::of_task(&attempt.queue, message, &envelope, ticket);
@@ -90,9 +90,10 @@ impl Followed {
         } else if let Some(position) = envelope.step.take() {
             let Some(run) = plans.get(client, &position.flow).await? else {
                 let record = Records::new(client).read(&position.flow).await?;
-                let error =
-                    Error::new(ErrorKind::Lost, "the plan of its flow has expired, or was deleted");
-                return record.filter(Record::is_final).map(|_| None).ok_or(error);
+                return record
+                    .filter(Record::is_final)
+                    .map(|_| None)
+                    .ok_or_else(FlowRun::missing_plan_error);
             };
             let node = run.step_node(position.node)?;
             outputs.takes_result = node.is_result_used;
@@ -114,7 +115,7 @@ impl Followed {
         Envelope::parse(body).is_ok_and(|envelope| envelope.is_followed())
     }
 
-    /// Like [`Self::open`], in a test.
+    /// Opens an attempt in a test. Returns `None` if its flow is over.
     pub async fn open_locally(
         client: &Client,
         message: &Message,
@@ -202,7 +203,7 @@ impl Followed {
         }
     }
 
-    /// Like [`Self::end`], in a test.
+    /// Records the end of an attempt in a test, and returns the messages that follow it.
     pub async fn end_locally(&self, verdict: &Verdict) -> Result<Vec<Parcel>, Error> {
         self.end(verdict, None).await
     }
@@ -302,16 +303,6 @@ impl Followed {
     fn is_outdated(&self, record: &Record) -> bool {
         self.attempt.fence.is_some_and(|fence| fence < record.fence)
     }
-}
-
-/// Does for a transaction what a direct submission does.
-async fn start_flow(client: &Client, plan: Arc<Plan>) -> Result<(), Error> {
-    if Records::new(client).read(&plan.token).await?.is_some() {
-        return Ok(());
-    }
-    let run = FlowRun::store(client, plan).await?;
-    send_parcels(client, &run.begin().await?).await?;
-    run.confirm().await
 }
 
 fn push_bounded<T>(list: &mut Vec<T>, item: T, length_max: usize) {

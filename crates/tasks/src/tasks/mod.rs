@@ -129,7 +129,7 @@ impl Tasks {
 
     /// Follows the latest flow with this ID.
     pub fn flow(&self, id: &str) -> Submitted {
-        Submitted::new(&self.client, Tracker::of_flow_id(id, vec![self.name.clone()]))
+        Submitted::new(&self.client, Tracker::of_flow_id(id))
     }
 
     /// Starts a set of handlers. Each attempt gets a clone of `state`.

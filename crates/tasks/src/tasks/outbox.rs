@@ -95,8 +95,8 @@ impl Sending {
         self.tasks.send_within(transaction, self.message?).await
     }
 
-    /// Like [`Self::within`]. It returns `false` if the outbox or the queue in the engine's database
-    /// has the ID. The queue then drops the task, unless the ID is free again at the commit.
+    /// Like [`Self::within`]. It returns `false` if the outbox or the queue in the engine's
+    /// database has the ID. The queue then drops the task, unless the ID is free at the commit.
     ///
     /// # Errors
     /// See [`outbox::send`].

@@ -56,6 +56,8 @@ pub(super) struct Record {
     pub(super) errors: Vec<AttemptError>,
     pub(super) progress: Option<Box<RawValue>>,
     pub(super) ending: Option<Ending>,
+    /// The token of the flow that had its ID when a worker was to start it.
+    pub(super) duplicate_of: Option<String>,
 
     pub(super) sent: Time,
     pub(super) first_started: Option<Time>,
@@ -96,7 +98,7 @@ pub struct AttemptError {
 }
 
 /// Milliseconds since 1970.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Time(pub(super) u64);
 
 impl Time {
@@ -151,6 +153,16 @@ impl Record {
             details: ticket.details.clone(),
             arguments: ticket.details.is_some().then(|| envelope.arguments()),
             sent: ticket.sent,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn of_duplicate(token: &str, holder: &str) -> Self {
+        let duplicate_of = Some(holder.to_owned());
+        Self {
+            id: token.to_owned(),
+            duplicate_of,
+            ending: Some(Ending::Cancelled),
             ..Self::default()
         }
     }
@@ -215,12 +227,13 @@ impl Records {
             let entry = self.0.get(&key(token)).await?;
             let stored = entry.as_ref().map(|entry| from_json(&entry.value)).transpose()?;
             let mut record: Record = stored.unwrap_or_else(|| new.clone());
+            let former_end = record.ended;
             if record.is_final() || !change(&mut record) {
                 return Ok(record);
             }
 
             // The link goes first, so that it also exists after a crash.
-            if entry.is_none() || record.ending.is_some() {
+            if entry.is_none() || record.ended != former_end {
                 self.link(token, &record).await?;
             }
             let write = Write::put(key(token), to_json(&record)).ttl(record.ttl());
@@ -234,6 +247,15 @@ impl Records {
             pause_after_conflicts(conflicts).await;
         }
         Err(Error::new(ErrorKind::Busy, "others keep changing the record of a task"))
+    }
+
+    /// Returns false if it is done.
+    pub(super) async fn cancel(&self, token: &str, new: &Record) -> Result<bool, Error> {
+        let cancel = |record: &mut Record| {
+            record.end(Ending::Cancelled);
+            true
+        };
+        Ok(matches!(self.update(token, new, &cancel).await?.ending, Some(Ending::Cancelled)))
     }
 
     /// Returns the token of the latest submission with this ID, of a task or else of a flow.

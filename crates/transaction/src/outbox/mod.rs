@@ -16,9 +16,8 @@ use althing_engine_api::{EngineUrl, Error, ErrorKind};
 #[doc(hidden)]
 pub use althing_engines_sql::outbox::store_header;
 pub use althing_engines_sql::outbox::{Backlog, Dialect};
-use althing_engines_sql::outbox::{Table, encode_headers};
+use althing_engines_sql::outbox::{Table, bytes_max, encode_headers};
 use althing_macros::compile_once;
-use althing_work::queue::engine::BATCH_BYTES_MAX;
 use althing_work::queue::{GroupName, Message, Queue, telemetry};
 pub use executor::{Executor, Parameter};
 pub use inbox::Inbox;
@@ -46,7 +45,7 @@ pub async fn send_borrowing<E: Executor>(
     message: Message,
 ) -> Result<(), Error> {
     let row = NewRow::new(queue, message)?;
-    transaction.execute(NewRow::insert_sql(E::DIALECT), &row.parameters()).await.map(drop)
+    transaction.execute(E::DIALECT.insertion(), &row.parameters()).await.map(drop)
 }
 
 /// Wakes the relays of an outbox in PostgreSQL, and does nothing on other databases.
@@ -74,7 +73,7 @@ pub fn send_blocking(
     message: impl Into<Message>,
 ) -> Result<(), Error> {
     let row = NewRow::new(queue, message.into())?;
-    let insert = NewRow::insert_sql(Dialect::Sqlite);
+    let insert = Dialect::Sqlite.insertion();
     executor::execute_blocking(transaction, insert, &row.parameters()).map(drop)
 }
 
@@ -265,22 +264,8 @@ impl<'a> NewRow<'a> {
         message.id.take_if(|id| Message::is_generated_id(id));
         message.id.get_or_insert_with(|| format!("{:032x}", rand::random::<u128>()));
 
-        // Only the relay knows the limit of the destination.
-        message.validate(BATCH_BYTES_MAX)?;
+        message.validate(bytes_max(&message))?;
         Ok(Self { queue, headers: encode_headers(&message), message })
-    }
-
-    const fn insert_sql(dialect: Dialect) -> &'static str {
-        match dialect {
-            Dialect::Postgres => {
-                "INSERT INTO althing_outbox (queue, body, id, order_key, headers, delay_ms)
-                 VALUES ($1, $2, $3, $4, $5, $6)"
-            }
-            Dialect::MySql | Dialect::Sqlite => {
-                "INSERT INTO althing_outbox (queue, body, id, order_key, headers, delay_ms)
-                 VALUES (?, ?, ?, ?, ?, ?)"
-            }
-        }
     }
 
     fn parameters(&self) -> [Parameter<'_>; 6] {

@@ -1,12 +1,12 @@
-//! The tasks that are still in the outbox of the engine's database count as messages of their queue.
+//! A task in the outbox of the engine's database counts as a message of its queue.
 
 use std::time::Duration;
 
-use althing_engine_api::Error;
+use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
 
-use super::engine::Unrelayed;
-use super::{GroupName, Message, Queue, Sent, Stage, Status};
+use super::engine::{Rows, Unrelayed};
+use super::{GroupName, Message, Queue, Sent, Stage, Status, check_message};
 
 /// The time within which a relay sends a row that it has read.
 pub(super) const RELAY_TIME: Duration = Duration::from_millis(250);
@@ -17,25 +17,56 @@ impl Queue {
     #[compile_once]
     pub async fn find_unrelayed(&self, id: &str) -> Result<Option<Vec<u8>>, Error> {
         let Some((outbox, queue)) = self.outbox().await? else { return Ok(None) };
-        outbox.find(queue, id).await
+        Ok(outbox.find(Some(queue), Rows::Id(id)).await?.into_iter().next().map(|(_, body)| body))
     }
 
-    /// Like [`Self::send`], and a task in the outbox makes one with its ID a duplicate.
+    /// Like [`Self::send`], with regard to the tasks in the outbox.
     #[doc(hidden)]
     pub async fn send_task(&self, message: Message) -> Result<Sent, Error> {
-        if let Some(id) = message.chosen_id()
-            && Message::validate_id(id).is_ok()
-            && let Some((outbox, queue)) = self.outbox().await?
-            && outbox.has_id(queue, id).await?
+        if (message.chosen_id().is_some() || message.is_replacing())
+            && let Some(sent) = self.send_beside_outbox(&message).await?
         {
-            return Ok(Sent { duplicates: 1, ..Sent::default() });
+            return Ok(sent);
         }
         self.send(message).await
     }
 
+    /// Returns `None` if no row of the outbox concerns the message.
+    #[compile_once]
+    async fn send_beside_outbox(&self, message: &Message) -> Result<Option<Sent>, Error> {
+        let Some((outbox, queue)) = self.outbox().await? else { return Ok(None) };
+        check_message(self.guarantees().await?, message)?;
+
+        let duplicate = Some(Sent { duplicates: 1, ..Sent::default() });
+        if let Some(id) = message.chosen_id()
+            && outbox.has(queue, Rows::Id(id)).await?
+        {
+            return Ok(duplicate);
+        }
+
+        // An older update would otherwise arrive later, and replace this one.
+        let Some(key) = message.key.as_deref().filter(|_| message.is_replacing()) else {
+            return Ok(None);
+        };
+        if !outbox.has(queue, Rows::Key(key)).await? {
+            return Ok(None);
+        }
+        if let Some(id) = message.chosen_id()
+            && self.find(id).await?.is_some()
+        {
+            return Ok(duplicate);
+        }
+        match outbox.append(queue, message.clone()).await {
+            Err(error) if error.kind() == ErrorKind::Denied => {
+                Err(error.with_hint("an older update is in the outbox, so grant INSERT on that"))
+            }
+            appended => appended.map(|()| Some(Sent { stored: 1, ..Sent::default() })),
+        }
+    }
+
     pub(super) async fn has_unrelayed(&self) -> Result<bool, Error> {
         let Some((outbox, queue)) = self.outbox().await? else { return Ok(false) };
-        outbox.has_any(queue).await
+        Ok(!outbox.find(Some(queue), Rows::All).await?.is_empty())
     }
 
     /// Returns whether a claim would find a task that a relay can just have moved.

@@ -80,7 +80,8 @@ class Flow:
 
         Args:
             id: `Tasks.flow` finds it by this. A second flow with this ID is dropped for the
-                `retention` of its tasks, so it is safe to submit again after an error.
+                `retention` of its tasks, unless the first is cancelled or has expired. So it is
+                safe to submit again after an error.
             keep_result: How long the engine keeps the result of the last stage.
             on_failure: A task that is sent when the first step is dead or has expired. With
                 `step`, its first argument is the reason.
@@ -96,7 +97,8 @@ class Flow:
             headers = _ask_hooks(hooks, [*_calls(self._stages), *callback])
             stages = _with_headers(self._stages, headers)
             last_call = next((_with_own_headers(it, headers) for it in callback), None)
-            options = Options(id, keep, retention, last_call, transaction is not None and not tasks.eager)
+            is_for_transaction = transaction is not None and not tasks.eager
+            options = Options(id, keep, retention, last_call, is_for_transaction)
 
             prepared = _althing.PreparedFlow.prepare(tasks._connection, stages, options).wait()
             _transport.store_all(tasks, prepared.parcels, transaction)
@@ -167,4 +169,5 @@ def _with_headers(stages: list[Stage], headers: Headers) -> list[Stage]:
 
 
 def _with_own_headers(call: Call, headers: Headers) -> Call:
-    return call._replace(message=_transport.add_headers(call.message, headers[call.task, call.queue]))
+    message = _transport.add_headers(call.message, headers[call.task, call.queue])
+    return call._replace(message=message)

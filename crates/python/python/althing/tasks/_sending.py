@@ -126,7 +126,8 @@ class Sender(Generic[P]):
         return Parcel(self._task.name, self._queue, message, chosen_id is not None)
 
     def _body(self, args: tuple[object, ...], kwargs: dict[str, object]) -> bytes:
-        return _codec.encode({"task": self._task.name, "args": list(args), "kwargs": kwargs}).encode()
+        call = {"task": self._task.name, "args": list(args), "kwargs": kwargs}
+        return _codec.encode(call).encode()
 
     def _step(self, args: tuple[object, ...], kwargs: dict[str, object], takes_input: bool) -> Step:
         template = self._template

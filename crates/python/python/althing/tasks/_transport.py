@@ -43,7 +43,8 @@ def send(tasks: "Tasks", parcel: Parcel, transaction: object) -> Receipt:
 
         known = None
         with suppress(Error):
-            known = (check := _check_id(tasks, parcel)) and check.wait()
+            if check := _check_id(tasks, parcel):
+                known = check.wait()
         execute(transaction, _insertion(tasks, parcel.queue, message))
         return _receipt(known)
 
@@ -62,7 +63,8 @@ async def send_async(tasks: "Tasks", parcel: Parcel, transaction: object) -> Rec
 
         known = None
         with suppress(Error):
-            known = (check := _check_id(tasks, parcel)) and await _loop.wait(check)
+            if check := _check_id(tasks, parcel):
+                known = await _loop.wait(check)
         await execute_async(transaction, _insertion(tasks, parcel.queue, message))
         return _receipt(known)
 

@@ -1,6 +1,6 @@
 //! Tasks that run after each other, or beside each other.
 //!
-//! The [plan](plan) is stored once, and each message has its position in it. A step sends the next
+//! The [plan] is stored once, and each message has its position in it. A step sends the next
 //! stage before it is done. The IDs of the steps follow from the flow's token, so a step that runs
 //! again sends only duplicates.
 
@@ -19,6 +19,7 @@ use serde::Serialize;
 pub(super) use self::joins::{Joins, read_tally};
 pub(super) use self::plan::{Node, Plan, Position};
 pub(super) use self::run::{FlowRun, Plans};
+pub(super) use self::submit::FlowStart;
 pub use self::submit::PreparedFlow;
 use super::envelope::{Envelope, no_task_error};
 use super::value::Value;
@@ -165,7 +166,8 @@ impl Flow {
     }
 
     /// Sets the ID by which [`Tasks::flow`](super::Tasks::flow) finds it. A second flow with this
-    /// ID is dropped for a day, so it is safe to submit again after an error.
+    /// ID is dropped for a day, unless the first is cancelled or has expired. So it is safe to
+    /// submit again after an error.
     pub fn id(self, id: impl Into<String>) -> Self {
         Self { id: Some(id.into()), ..self }
     }

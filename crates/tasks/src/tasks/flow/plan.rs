@@ -13,11 +13,14 @@ use crate::tasks::record::{Record, Time};
 use crate::tasks::stored::Stored;
 use crate::tasks::value::Value;
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::tasks) struct Plan {
     pub(in crate::tasks) token: String,
-    id: String,
+    /// That which its sender has given it, or else the token.
+    pub(super) id: String,
+    /// How long that ID drops duplicates.
+    pub(super) retention: Duration,
     sent: Time,
     pub(in crate::tasks) keep: Option<Duration>,
     /// Each comes before all nodes that it waits for.
@@ -26,7 +29,7 @@ pub(in crate::tasks) struct Plan {
     on_failure: Option<Step>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::tasks) struct Node {
     /// Follows the token in the ID of its message.
@@ -37,7 +40,7 @@ pub(in crate::tasks) struct Node {
     pub(in crate::tasks) is_result_used: bool,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(in crate::tasks) enum Kind {
     Step(Box<Step>),
@@ -96,10 +99,11 @@ pub(in crate::tasks) enum Output {
 
 impl Plan {
     pub(super) fn new(flow: Flow, token: String) -> Result<Self, Error> {
-        let Flow { stages, id, keep, on_failure, .. } = flow;
+        let Flow { stages, id, keep, on_failure, retention } = flow;
         let mut plan = Self {
             id: id.unwrap_or_else(|| token.clone()),
             token,
+            retention,
             sent: Time::now(),
             keep,
             nodes: Vec::new(),

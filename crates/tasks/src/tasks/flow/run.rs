@@ -106,6 +106,15 @@ impl FlowRun {
         earlier.ok_or_else(|| Error::new(ErrorKind::Unknown, "a flow with this ID is just ending"))
     }
 
+    /// Returns the key that has the token of the flow with this ID, while that drops duplicates.
+    pub(in crate::tasks) fn id_key(id: &str) -> String {
+        format!("althing/task-flows/{id}")
+    }
+
+    pub(in crate::tasks) fn missing_plan_error() -> Error {
+        Error::new(ErrorKind::Lost, "the plan of its flow has expired, or was deleted")
+    }
+
     /// Returns the node that a message names.
     pub(in crate::tasks) fn step_node(&self, index: usize) -> Result<&Node, Error> {
         let node = self.plan.nodes.get(index).filter(|node| node.step().is_some());

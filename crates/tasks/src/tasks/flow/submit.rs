@@ -1,22 +1,39 @@
 //! Starts a flow, directly or through the outbox.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use althing_client::kv::Write;
 use althing_client::{AsClient, Client, logging};
 use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
 use althing_work::queue::{GroupName, Message, Queue, check_message};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use super::plan::Plan;
 use super::{Flow, FlowRun, Parcel, send_parcels};
 use crate::tasks::envelope::Envelope;
-use crate::tasks::record::{Records, new_token};
-use crate::tasks::tracking::{Submitted, Tracker};
+use crate::tasks::record::{Record, Records, new_token};
+use crate::tasks::stored::to_json;
+use crate::tasks::tracking::{State, Submitted, Tracker};
 use crate::tasks::value::Value;
 
 /// A larger plan fits no message, so it goes to the engine before its transaction commits.
 const START_BYTES_MAX: usize = 512 << 10;
+/// A round fails only if another flow has just taken the ID.
+const ID_ROUNDS_MAX: u32 = 5;
+const NOTICE_WAIT: Duration = Duration::from_millis(250);
+
+/// The part of the message from which a worker starts the flow of a transaction.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in crate::tasks) struct FlowStart {
+    pub(in crate::tasks) token: String,
+    pub(in crate::tasks) id: String,
+    /// `None` if the engine has it.
+    plan: Option<Plan>,
+}
 
 /// A flow that starts once its parcels are stored.
 #[derive(Debug)]
@@ -47,8 +64,8 @@ impl Flow {
         Ok(Submitted::new(client, prepared.tracker))
     }
 
-    /// Does all that comes before the first message. For a transaction, it writes to the engine
-    /// only if the flow has an ID or a very large plan, because SQLite has only one writer.
+    /// Does all that comes before the first message. For a transaction, it waits for a write
+    /// only with a very large plan, because SQLite has only one writer.
     #[doc(hidden)]
     #[compile_once]
     pub async fn prepare(
@@ -56,38 +73,118 @@ impl Flow {
         client: &Client,
         is_for_transaction: bool,
     ) -> Result<PreparedFlow, Error> {
-        let id = self.id.clone();
-        let retention = self.retention;
-        let mut plan = Plan::new(self, new_token())?;
+        let plan = Plan::new(self, new_token())?;
+        Message::validate_id(&plan.id)?;
         check_steps(client, &plan).await?;
-
-        if let Some(id) = id {
-            Message::validate_id(&id)?;
-            plan.token = token_for(client, &id, plan.token, retention).await?;
-            if Records::new(client).read(&plan.token).await?.is_some() {
-                let tracker = Tracker::of_flow(&plan.token, None);
-                return Ok(PreparedFlow { parcels: Vec::new(), tracker, run: None });
-            }
+        if !is_for_transaction {
+            return PreparedFlow::new(client, plan).await;
         }
 
         let token = plan.token.clone();
-        if is_for_transaction {
-            let (start, unsent) = start_parcel(plan);
-            let tracker = Tracker::of_flow(&token, Some(&start.queue));
-            let parcels = match unsent {
-                Some(plan) => FlowRun::store(client, plan.into()).await?.begin().await?,
-                None => vec![start],
-            };
-            return Ok(PreparedFlow { parcels, tracker, run: None });
+        let (id, retention) = (plan.id.clone(), plan.retention);
+        let start = FlowStart::parcel(client, plan).await?;
+        if id != token {
+            let notice = Write::put(FlowStart::notice_key(&id, &token), &start.queue);
+            let kv = client.kv();
+            // On the transaction's own SQLite file, this write goes through only after the commit.
+            let writing = althing_spawn::task(async move { kv.write(notice.ttl(retention)).await });
+            let _ = timeout(NOTICE_WAIT, writing).await;
         }
 
-        let run = FlowRun::store(client, Arc::new(plan)).await?;
-        let tracker = Tracker::of_flow(&token, None);
-        Ok(PreparedFlow { parcels: run.begin().await?, tracker, run: Some(run) })
+        let tracker = Tracker::of_flow(&token, Some(&start.queue));
+        Ok(PreparedFlow { parcels: vec![start], tracker, run: None })
+    }
+}
+
+impl FlowStart {
+    /// Returns the ID of its message.
+    pub(in crate::tasks) fn message_id(token: &str) -> String {
+        format!("{token}.start")
+    }
+
+    /// Returns the key of its message, by which a look finds it in the outbox.
+    pub(in crate::tasks) fn message_key(id: &str) -> String {
+        let key = format!("althing-flow:{id}");
+        key[..key.floor_char_boundary(Message::NAME_BYTES_MAX)].to_owned()
+    }
+
+    /// Returns the key that has the queue of a start. By that, a look finds a start that waits in
+    /// its queue, and takes no earlier flow with the ID for it.
+    pub(in crate::tasks) fn notice_key(id: &str, token: &str) -> String {
+        format!("althing/task-flow-starts/{}:{id}/{token}", id.len())
+    }
+
+    /// Does what a direct submission does. It can be repeated.
+    pub(in crate::tasks) async fn run(self, client: &Client) -> Result<(), Error> {
+        let records = Records::new(client);
+        if records.read(&self.token).await?.is_some() {
+            return Ok(());
+        }
+
+        let (plan, stored) = match self.plan {
+            Some(plan) => (plan, None),
+            None => {
+                let run = FlowRun::load(client, &self.token).await?;
+                let run = run.ok_or_else(FlowRun::missing_plan_error)?;
+                (Plan::clone(&run.plan), Some(run))
+            }
+        };
+        let prepared = PreparedFlow::new(client, plan).await?;
+        send_parcels(client, &prepared.parcels).await?;
+        if let Some(run) = &prepared.run {
+            run.confirm().await?;
+        }
+
+        let holder = prepared.tracker.id();
+        if holder != self.token {
+            records.create(&self.token, &Record::of_duplicate(&self.token, holder)).await?;
+            if let Some(stored) = stored {
+                stored.delete_data().await?;
+            }
+        }
+        client.kv().delete(&Self::notice_key(&self.id, &self.token)).await
+    }
+
+    /// Returns the message for the queue of the first step.
+    async fn parcel(client: &Client, plan: Plan) -> Result<Parcel, Error> {
+        let (_, first) = plan.steps().next().expect("a plan has a step");
+        let queue = first.queue.clone();
+        let mut start = Self { token: plan.token.clone(), id: plan.id.clone(), plan: None };
+        let message = Message::default().id(Self::message_id(&start.token));
+        let mut message = message.key(Self::message_key(&start.id));
+
+        if to_json(&plan).len() > START_BYTES_MAX {
+            FlowRun::store(client, plan.into()).await?;
+        } else {
+            start.plan = Some(plan);
+        }
+
+        let (args, kwargs) = (Value::list(Vec::new()), Value::object(Vec::new()));
+        let mut envelope = Envelope::new("the start of a flow", &args, &kwargs);
+        envelope.hide_from_older_workers();
+        envelope.start = Some(start.into());
+        message.body = envelope.to_body();
+        Ok(Parcel { queue, message })
     }
 }
 
 impl PreparedFlow {
+    /// An earlier flow with its ID takes its place. If that lacks its record, its sender can have
+    /// failed, so its first stage is sent again.
+    async fn new(client: &Client, mut plan: Plan) -> Result<Self, Error> {
+        let has_id = plan.id != plan.token;
+        if has_id {
+            plan.token = take_id(client, &plan).await?;
+        }
+        let tracker = Tracker::of_flow(&plan.token, None);
+        if has_id && Records::new(client).read(&plan.token).await?.is_some() {
+            return Ok(Self { parcels: Vec::new(), tracker, run: None });
+        }
+
+        let run = FlowRun::store(client, Arc::new(plan)).await?;
+        Ok(Self { parcels: run.begin().await?, tracker, run: Some(run) })
+    }
+
     /// Call it after the parcels are stored.
     #[compile_once]
     pub async fn confirm(&self) {
@@ -110,37 +207,26 @@ async fn check_steps(client: &Client, plan: &Plan) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the token of the flow that has had this ID within the retention, or else `new`.
-async fn token_for(
-    client: &Client,
-    id: &str,
-    new: String,
-    retention: std::time::Duration,
-) -> Result<String, Error> {
-    let key = format!("althing/task-flows/{id}");
-    if client.kv().write(Write::put(&key, &new).ttl(retention).if_absent()).await?.is_some() {
-        return Ok(new);
+/// Returns the token of the flow that has the plan's ID from now on.
+async fn take_id(client: &Client, plan: &Plan) -> Result<String, Error> {
+    let key = FlowRun::id_key(&plan.id);
+    for _ in 0..ID_ROUNDS_MAX {
+        let write = Write::put(&key, &plan.token).ttl(plan.retention);
+        let write = match client.kv().get(&key).await? {
+            None => write.if_absent(),
+            Some(entry) => {
+                let holder = String::from_utf8_lossy(&entry.value).into_owned();
+                // As with a task, these two ends free the ID.
+                let state = Tracker::of_flow(&holder, None).status(client).await?.state;
+                if holder == plan.token || !matches!(state, State::Cancelled | State::Expired) {
+                    return Ok(holder);
+                }
+                write.if_revision(entry.revision)
+            }
+        };
+        if client.kv().write(write).await?.is_some() {
+            return Ok(plan.token.clone());
+        }
     }
-
-    let earlier = client.kv().get(&key).await?;
-    let earlier = earlier.ok_or_else(|| {
-        Error::new(ErrorKind::Busy, "the ID of the flow is just expiring").with_hint("submit again")
-    })?;
-    Ok(String::from_utf8_lossy(&earlier.value).into_owned())
-}
-
-/// Returns the message from which a worker starts the flow, and the plan if that is too large.
-fn start_parcel(plan: Plan) -> (Parcel, Option<Plan>) {
-    let (_, first) = plan.steps().next().expect("a plan has a step");
-    let queue = first.queue.clone();
-    let id = Tracker::start_id(&plan.token);
-
-    let (args, kwargs) = (Value::list(Vec::new()), Value::object(Vec::new()));
-    let mut envelope = Envelope::new("the start of a flow", &args, &kwargs);
-    envelope.hide_from_older_workers();
-    envelope.start = Some(plan.into());
-
-    let message = Message::new(envelope.to_body()).id(id);
-    let unsent = envelope.start.filter(|_| message.size() > START_BYTES_MAX).map(|plan| *plan);
-    (Parcel { queue, message }, unsent)
+    Err(Error::new(ErrorKind::Busy, "other flows keep taking this ID"))
 }

@@ -3,12 +3,14 @@
 use althing_client::Client;
 use althing_engine_api::Error;
 use althing_work::queue::Stage;
+use althing_work::queue::engine::Rows;
 
+use super::Target;
 use super::place::{self, Place};
 use super::status::{State, Status, stop_of};
-use super::{Target, Tracker};
-use crate::tasks::flow::{FlowRun, Node, read_tally};
-use crate::tasks::record::{Ending, Record, Records, Stop};
+use crate::tasks::envelope::Envelope;
+use crate::tasks::flow::{FlowRun, FlowStart, Node, read_tally};
+use crate::tasks::record::{Ending, Record, Records, Stop, Time};
 use crate::tasks::sequel;
 
 /// What the queues have of a flow.
@@ -45,7 +47,11 @@ pub(super) async fn status(target: &Target, client: &Client) -> Result<Status, E
             record = records.read(&token).await?;
         }
     }
-    if is_starting || record.is_some() || !matches!(steps, Steps::Gone) {
+    if let Some(holder) = record.as_ref().and_then(|record| record.duplicate_of.as_deref()) {
+        target.note_stored(Some(holder));
+        return Box::pin(status(target, client)).await;
+    }
+    if is_starting || record.is_some() {
         target.note_stored(Some(&token));
     }
 
@@ -69,41 +75,74 @@ pub(super) async fn status(target: &Target, client: &Client) -> Result<Status, E
 }
 
 pub(super) async fn cancel(target: &Target, client: &Client) -> Result<bool, Error> {
+    let records = Records::new(client);
     let token = find_token(target, client).await?;
+    let before = records.read(&token).await?;
+    if let Some(holder) = before.as_ref().and_then(|record| record.duplicate_of.as_deref()) {
+        target.note_stored(Some(holder));
+        return Box::pin(cancel(target, client)).await;
+    }
+
     let run = FlowRun::load(client, &token).await?;
-    // Only its sender knows of a flow whose transaction is still open.
-    let is_awaited = !target.queues.is_empty() && target.known().token.as_ref() == Some(&target.id);
-    if run.is_none() && !is_awaited && !is_starting(target, client, &token).await? {
+    // A start in an open transaction is known only to its sender.
+    let start_queue = target.known().start_queue;
+    if run.is_none() && start_queue.is_none() {
         return Ok(false);
     }
 
     let new = match &run {
         Some(run) => run.plan.new_record(),
-        None => Record { id: token.clone(), ..Record::default() },
+        None => Record { id: target.id.clone(), sent: Time::now(), ..Record::default() },
     };
-    let cancel = |record: &mut Record| {
-        record.end(Ending::Cancelled);
-        true
-    };
-    match Records::new(client).update(&token, &new, &cancel).await {
-        Ok(Record { ending: Some(Ending::Done(_)), .. }) => return Ok(false),
+    match records.cancel(&token, &new).await {
+        Ok(false) => return Ok(false),
         // Cancelling is a way to make room.
         Err(error) if !error.is_full() => return Err(error),
         _ => {}
     }
 
-    let mut has_deleted = false;
-    for queue in &target.queues {
-        has_deleted |= place::delete(client, queue, &Tracker::start_id(&token)).await?;
+    if let Some(queue) = &start_queue {
+        place::delete(client, queue, &FlowStart::message_id(&token)).await?;
     }
-    let Some(run) = run else { return Ok(has_deleted) };
-    for (index, step) in run.plan.steps() {
-        let id = run.plan.message_id(index);
-        if let Place::Unfinished(..) = Place::in_queue(client, &step.queue, &id).await? {
-            has_deleted |= place::delete(client, &step.queue, &id).await?;
+    // An earlier call can have ended before these steps were deleted.
+    if let Some(run) = run {
+        for (index, step) in run.plan.steps() {
+            let id = run.plan.message_id(index);
+            if Place::in_queue(client, &step.queue, &id).await?.body().is_some() {
+                place::delete(client, &step.queue, &id).await?;
+            }
+        }
+        run.delete_data().await?;
+    }
+    Ok(!before.is_some_and(|record| record.is_final()))
+}
+
+/// Returns the token and the queue of a waiting start whose flow has this ID or token.
+pub(super) async fn find_start(
+    client: &Client,
+    id: &str,
+) -> Result<Option<(String, String)>, Error> {
+    let (key, message_id) = (FlowStart::message_key(id), FlowStart::message_id(id));
+    for rows in [Rows::Key(&key), Rows::Id(&message_id)] {
+        for (queue, body) in place::unrelayed(client, rows).await? {
+            let start = Envelope::parse(&body).ok().and_then(|envelope| envelope.start);
+            if let Some(start) = start.filter(|start| start.id == id || start.token == id) {
+                return Ok(Some((start.token, queue)));
+            }
         }
     }
-    run.delete_data().await.map(|()| has_deleted)
+
+    // A transaction that is rolled back leaves its notice.
+    let prefix = FlowStart::notice_key(id, "");
+    for notice in client.kv().list(&prefix).await? {
+        let token = notice.key[prefix.len()..].to_owned();
+        let queue = String::from_utf8_lossy(&notice.value).into_owned();
+        let place = Place::in_queue(client, &queue, &FlowStart::message_id(&token)).await?;
+        if matches!(place, Place::Unfinished(..)) {
+            return Ok(Some((token, queue)));
+        }
+    }
+    Ok(None)
 }
 
 /// An ID that no flow has is taken for a token.
@@ -112,11 +151,14 @@ async fn find_token(target: &Target, client: &Client) -> Result<String, Error> {
         return Ok(token);
     }
 
-    // Only this key knows a flow of 0.2.0, and one that is still in the outbox.
-    let recent = client.kv().get(&format!("althing/task-flows/{}", target.id)).await?;
-    let token = match recent {
-        Some(entry) => Some(String::from_utf8_lossy(&entry.value).into_owned()),
-        None => Records::new(client).token_of(&target.id, None).await?,
+    let token = if let Some((token, queue)) = find_start(client, &target.id).await? {
+        target.known.lock().start_queue = Some(queue);
+        Some(token)
+    } else if let Some(entry) = client.kv().get(&FlowRun::id_key(&target.id)).await? {
+        // Only this key knows a flow of 0.2.0.
+        Some(String::from_utf8_lossy(&entry.value).into_owned())
+    } else {
+        Records::new(client).token_of(&target.id, None).await?
     };
     target.known.lock().token.clone_from(&token);
     Ok(token.unwrap_or_else(|| target.id.clone()))
@@ -124,17 +166,13 @@ async fn find_token(target: &Target, client: &Client) -> Result<String, Error> {
 
 /// Returns whether a worker has yet to start the flow of a transaction.
 async fn is_starting(target: &Target, client: &Client, token: &str) -> Result<bool, Error> {
-    for queue in &target.queues {
-        let place = Place::anywhere(client, queue, &Tracker::start_id(token)).await?;
-        if matches!(place, Place::Outbox(_) | Place::Unfinished(..)) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    let Some(queue) = target.known().start_queue else { return Ok(false) };
+    let place = Place::anywhere(client, &queue, &FlowStart::message_id(token)).await?;
+    Ok(matches!(place, Place::Outbox(_) | Place::Unfinished(..)))
 }
 
 async fn load(target: &Target, client: &Client, token: &str) -> Result<Option<FlowRun>, Error> {
-    if let Some(plan) = target.known().plan {
+    if let Some(plan) = target.known().plan.filter(|plan| plan.token == token) {
         return Ok(Some(FlowRun::new(client, plan)));
     }
     let run = FlowRun::load(client, token).await?;

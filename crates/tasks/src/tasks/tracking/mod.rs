@@ -8,6 +8,7 @@ mod place;
 mod status;
 mod task;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,13 +17,15 @@ use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind, clock};
 use althing_macros::compile_once;
 use althing_work::queue::Message;
+use althing_work::queue::engine::Rows;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
 pub use self::status::{State, Status};
 pub use self::task::Handover;
+use super::envelope::Envelope;
 use super::flow::Plan;
-use super::record::Records;
+use super::record::{Record, Records};
 
 /// The first and the longest pause between two looks for an ending.
 const POLL_PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(500));
@@ -48,16 +51,28 @@ impl Submitted {
         Message::validate_id(id)?;
         let records = Records::new(client);
 
-        let mut found = Vec::new();
-        for token in records.tokens_of(id).await?.into_iter().chain([id.to_owned()]) {
-            let Some(record) = records.read(&token).await? else { continue };
-            let tracker = match &record.task {
-                Some(task) => Tracker::of_task(&record.id, task, vec![record.queue.clone()], true),
-                None => Tracker::of_flow(&token, None),
-            };
-            found.push(Self::new(client, tracker));
+        // By the name of the task.
+        let mut found = BTreeMap::new();
+        let of_task = |task: &str, id, queue| {
+            (Some(task.to_owned()), Tracker::of_task(id, task, vec![queue], true))
+        };
+        // What leaves the outbox gets its record only then, so the outbox goes first.
+        if flow::find_start(client, id).await?.is_some() {
+            found.insert(None, Tracker::of_flow_id(id));
         }
-        Ok(found)
+        for (queue, body) in place::unrelayed(client, Rows::Id(id)).await? {
+            let envelope = Envelope::parse(&body).ok().filter(|task| task.record.is_some());
+            found.extend(envelope.map(|task| of_task(task.name(), id, queue)));
+        }
+        for token in records.tokens_of(id).await?.into_iter().chain([id.to_owned()]) {
+            let Some(Record { task, queue, .. }) = records.read(&token).await? else { continue };
+            let (name, tracker) = match task {
+                Some(task) => of_task(&task, id, queue),
+                None => (None, Tracker::of_flow_id(id)),
+            };
+            found.entry(name).or_insert(tracker);
+        }
+        Ok(found.into_values().map(|tracker| Self::new(client, tracker)).collect())
     }
 
     /// Returns the ID by which another process finds it.
@@ -109,7 +124,7 @@ struct Target {
     id: String,
     /// `None` for a flow.
     task: Option<String>,
-    /// Those in which the task, or the start of the flow, can be.
+    /// Those in which the task can be.
     queues: Vec<String>,
     has_record: bool,
     known: Mutex<Known>,
@@ -124,6 +139,10 @@ struct Known {
     earlier_token: Option<String>,
     /// Until it is, a missing message can still come, as from an open transaction.
     was_stored: bool,
+    /// The record that a task of a transaction will get.
+    unsent: Option<Arc<Record>>,
+    /// The queue that gets a flow from a transaction.
+    start_queue: Option<String>,
     plan: Option<Arc<Plan>>,
     /// The number of the flow's steps that a search need not look at again.
     passed_steps: usize,
@@ -143,22 +162,19 @@ impl Tracker {
         }))
     }
 
-    /// Follows the latest flow with this ID, which can also be its token. One that a transaction
-    /// has submitted is found before its start only in these queues.
-    pub fn of_flow_id(id: &str, queues: Vec<String>) -> Self {
-        Self::new_flow(id, queues, Known::default())
+    /// Follows the latest flow with this ID, which can also be its token.
+    pub fn of_flow_id(id: &str) -> Self {
+        Self::new_flow(id, Known::default())
     }
 
-    /// `start_queue` gets the flow from a transaction.
     pub(super) fn of_flow(token: &str, start_queue: Option<&str>) -> Self {
-        let was_stored = start_queue.is_none();
-        let known = Known { token: Some(token.to_owned()), was_stored, ..Known::default() };
-        Self::new_flow(token, Vec::from_iter(start_queue.map(str::to_owned)), known)
-    }
-
-    /// Returns the ID of the message from which a worker starts a flow.
-    pub(super) fn start_id(token: &str) -> String {
-        format!("{token}.start")
+        let known = Known {
+            token: Some(token.to_owned()),
+            was_stored: start_queue.is_none(),
+            start_queue: start_queue.map(str::to_owned),
+            ..Known::default()
+        };
+        Self::new_flow(token, known)
     }
 
     /// See [`Submitted::id`].
@@ -197,7 +213,7 @@ impl Tracker {
                     if matches!(error.kind(), ErrorKind::Unreachable | ErrorKind::Unknown) =>
                 {
                     if self.0.known.lock().outage.replace(error.clone()).is_none() {
-                        logging::warn!(id = self.id(), %error, "waiting for the engine and a result");
+                        logging::warn!(id = self.id(), %error, "a result waits for the engine");
                     }
                 }
                 Err(error) => return Err(error),
@@ -216,7 +232,8 @@ impl Tracker {
         }
     }
 
-    fn new_flow(id: &str, queues: Vec<String>, known: Known) -> Self {
+    fn new_flow(id: &str, known: Known) -> Self {
+        let queues = Vec::new();
         let known = Mutex::new(known);
         Self(Arc::new(Target { id: id.to_owned(), task: None, queues, has_record: true, known }))
     }

@@ -2,6 +2,7 @@
 
 use althing_client::Client;
 use althing_engine_api::{Error, ErrorKind};
+use althing_work::queue::engine::Rows;
 use althing_work::queue::{Found, Peeked, Queue, Stage};
 
 /// Where a message is.
@@ -56,4 +57,13 @@ pub(super) async fn delete(client: &Client, queue: &str, id: &str) -> Result<boo
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
         deleted => deleted,
     }
+}
+
+/// Returns the queue and the body of the tasks in the outbox that fit.
+pub(super) async fn unrelayed(
+    client: &Client,
+    rows: Rows<'_>,
+) -> Result<Vec<(String, Vec<u8>)>, Error> {
+    let Some(outbox) = client.queues().await?.unrelayed() else { return Ok(Vec::new()) };
+    outbox.find(None, rows).await
 }

@@ -1,5 +1,6 @@
 //! Follows a single task.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_client::{Client, logging};
@@ -10,7 +11,7 @@ use tokio::time::timeout;
 
 use super::place::{self, Place};
 use super::status::{State, Status, stop_of};
-use super::{Target, Tracker};
+use super::{Known, Target, Tracker};
 use crate::tasks::envelope::{Envelope, no_task_error};
 use crate::tasks::record::{Ending, Record, Records};
 use crate::tasks::sequel;
@@ -76,6 +77,8 @@ impl Tracker {
                 let mut known = tracker.0.known.lock();
                 known.token = token;
                 known.earlier_token.clone_from(earlier);
+                let record = |ticket| Arc::new(Record::of_task(queue, message, &envelope, ticket));
+                known.unsent = envelope.record.as_deref().map(record);
             }
         }
         Ok(tracker)
@@ -184,22 +187,25 @@ pub(super) async fn cancel(target: &Target, task: &str, client: &Client) -> Resu
         return Ok(false);
     }
 
-    let Sighting { queue, place, .. } = sight(target, task, client).await?;
-    let Some((queue, body)) = queue.zip(place.body()) else { return Ok(false) };
+    let Sighting { token, queue, place, record } = sight(target, task, client).await?;
+    let Some((queue, body)) = queue.zip(place.body()) else {
+        // A task in an open transaction is known only to its sender.
+        let Known { was_stored: false, unsent: Some(new), .. } = target.known() else {
+            return Ok(false);
+        };
+        let Some(token) = token.filter(|_| record.is_none()) else { return Ok(false) };
+        return Records::new(client).cancel(&token, &new).await;
+    };
     let envelope = Envelope::parse(body).map_err(no_task_error)?;
     let Some(ticket) = &envelope.record else {
         return place::delete(client, &queue, &target.id).await;
     };
 
     let new = Record::of_task(&queue, &Message::default().id(&target.id), &envelope, ticket);
-    let cancel = |record: &mut Record| {
-        record.end(Ending::Cancelled);
-        true
-    };
-    match Records::new(client).update(&ticket.token, &new, &cancel).await {
-        Ok(Record { ending: Some(Ending::Done(_)), .. }) => Ok(false),
+    match Records::new(client).cancel(&ticket.token, &new).await {
+        Ok(false) => Ok(false),
         // No worker starts it now, even if a relay is just moving it.
-        Ok(_) => place::delete(client, &queue, &target.id).await.map(|_| true),
+        Ok(true) => place::delete(client, &queue, &target.id).await.map(|_| true),
         // Cancelling is a way to make room.
         Err(error) if error.is_full() => place::delete(client, &queue, &target.id).await,
         Err(error) => Err(error),
