@@ -55,9 +55,9 @@ pub(crate) fn encode_call(name: &str, fields: &str) -> String {
 
 pub(crate) fn arguments_as_json<T: Task>(task: &T) -> Result<String, Error> {
     let invalid = |fault| Error::new(ErrorKind::Input, format!("the task `{}` {fault}", T::NAME));
-    let json =
-        to_exact_json(task).map_err(|error| invalid("has no form in JSON").with_source(error))?;
-    let json = String::from(Box::<str>::from(json));
+    let json = serde_json::to_string(task)
+        .and_then(|json| require_exact(task, &json).map(|()| json))
+        .map_err(|error| invalid("has no form in JSON").with_source(error))?;
 
     let fields = if json == "null" && size_of::<T>() == 0 { "{}".to_owned() } else { json };
     if !fields.starts_with('{') {
@@ -71,10 +71,15 @@ pub(super) fn to_exact_json(
     value: &(impl Serialize + ?Sized),
 ) -> serde_json::Result<Box<RawValue>> {
     let json = to_raw_value(value)?;
-    if json.get().contains("null") {
+    require_exact(value, json.get()).map(|()| json)
+}
+
+/// Only a `null` in the value's JSON can hide a loss.
+fn require_exact(value: &(impl Serialize + ?Sized), json: &str) -> serde_json::Result<()> {
+    if json.contains("null") {
         value.serialize(RequireExact)?;
     }
-    Ok(json)
+    Ok(())
 }
 
 /// Passes the path of each field that `T` lacks to `unknown`.
