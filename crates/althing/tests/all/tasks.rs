@@ -289,6 +289,19 @@ async fn a_cancelled_flow_leaves_no_step_and_no_plan() -> Result<(), Error> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_second_flow_follows_the_first_for_all_of_its_retention() -> Result<(), Error> {
+    let site = Site::new();
+    let flow = || Flow::from(site.tasks.call(&echo("bill"))).id("march").retention(100 * HOUR);
+    flow().submit(&site.althing).await?;
+    assert_eq!(site.work().await, ["bill"]);
+
+    sleep(99 * HOUR).await;
+    let second = flow().submit(&site.althing).await?;
+    assert_eq!((site.work().await.len(), state(&second).await), (0, State::Done));
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_flow_that_cannot_run_is_refused_before_its_first_step() {
     let site = Site::new();
     let first = || site.tasks.call(&echo(1));

@@ -133,7 +133,8 @@ impl Plan {
     }
 
     pub(in crate::tasks) fn new_record(&self) -> Record {
-        let keep = self.keep.unwrap_or_default();
+        // Without the record, a duplicate would start the flow again.
+        let keep = self.keep.unwrap_or_default().max(self.retention);
         Record { id: self.id.clone(), keep, sent: self.sent, ..Record::default() }
     }
 
