@@ -128,23 +128,32 @@ async fn set_bits(
     indexes: &[usize],
 ) -> Result<usize, Error> {
     let mut conflicts = 0;
-    // Each conflict is another worker's success.
+    // Each conflict has set another bit, so there are at most `size`.
     loop {
         let entry = folder.kv.get(&folder.key(name)).await?;
         let mut bits = entry.as_ref().map(|entry| entry.value.clone()).unwrap_or_default();
         bits.resize(size.div_ceil(8), 0);
+        let before = count_bits(&bits);
         indexes.iter().for_each(|index| bits[index / 8] |= 1 << (index % 8));
+        let after = count_bits(&bits);
+        if after == before {
+            return Ok(after);
+        }
 
         let write = match entry {
             Some(entry) => folder.put(name, &bits).if_revision(entry.revision),
             None => folder.put(name, &bits).if_absent(),
         };
         if folder.kv.write(write).await?.is_some() {
-            return Ok(bits.iter().map(|byte| byte.count_ones() as usize).sum());
+            return Ok(after);
         }
         pause_after_conflicts(conflicts).await;
         conflicts += 1;
     }
+}
+
+fn count_bits(bytes: &[u8]) -> usize {
+    bytes.iter().map(|byte| byte.count_ones() as usize).sum()
 }
 
 fn tally_name(group: usize) -> String {
