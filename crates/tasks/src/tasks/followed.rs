@@ -163,9 +163,7 @@ impl Followed {
             if changes.borrow_and_update().is_none() {
                 continue;
             }
-            if let Err(error) = self.update(&|record| self.note_progress(record)).await {
-                logging::debug!(%error, "cannot store the progress of a task");
-            }
+            self.store_progress().await;
             sleep(PROGRESS_INTERVAL).await;
         }
     }
@@ -225,7 +223,7 @@ impl Followed {
             }
             Follower::Flow(run, position) => {
                 if self.outputs.progress.borrow().is_some() {
-                    self.update(&|record| self.note_progress(record)).await?;
+                    self.store_progress().await;
                 }
                 run.pass_on(position.node, &result, joins).await
             }
@@ -235,6 +233,13 @@ impl Followed {
                 }
                 sequel.advance(&self.client, &result).await.map(|()| Vec::new())
             }
+        }
+    }
+
+    /// The members of a group compete for one record, and none fails for its progress.
+    async fn store_progress(&self) {
+        if let Err(error) = self.update(&|record| self.note_progress(record)).await {
+            logging::debug!(%error, "cannot store the progress of a task");
         }
     }
 
