@@ -10,7 +10,7 @@ use althing::{Althing, Error, ErrorKind, Page};
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{advance, sleep};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
@@ -295,7 +295,7 @@ async fn a_second_flow_follows_the_first_for_all_of_its_retention() -> Result<()
     flow().submit(&site.althing).await?;
     assert_eq!(site.work().await, ["bill"]);
 
-    sleep(99 * HOUR).await;
+    advance(99 * HOUR).await;
     let second = flow().submit(&site.althing).await?;
     assert_eq!((site.work().await.len(), state(&second).await), (0, State::Done));
     Ok(())
