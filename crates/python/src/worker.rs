@@ -60,7 +60,7 @@ impl Worker {
         for (queue, tasks) in queues {
             let mut registry = Registry::default();
             for (name, (rules, version)) in tasks {
-                registry.add(&name, rules.0.into(), version, ()).map_err(raise)?;
+                registry.add_version(&name, rules.0.into(), version, ()).map_err(raise)?;
             }
             sources.push((queue.get().consumer(), registry));
         }
@@ -87,7 +87,7 @@ impl Worker {
             };
             let handler = move |(), attempt| pass(process, sender.clone(), attempt).boxed();
             let consuming = worker.consume(consumer).on_demand(demand);
-            Registry::run(registries, consuming, handler, Some(on_death)).await
+            Registry::run_with_hook(registries, consuming, handler, Some(on_death)).await
         })?;
         Ok((Self(Local::new(process, Arc::new(shared))), call))
     }

@@ -105,7 +105,7 @@ impl<S: Clone + Send + Sync + 'static> Handlers<S> {
             let consuming = worker.consume(registry.start(consumer).await?).await_outbox();
             let consuming = idle_max.into_iter().fold(consuming, Consuming::until_idle);
             let call = |handler: Decoding, attempt| handler(attempt);
-            Registry::run([(queue, registry)].into(), consuming, call, on_death).await
+            Registry::run_with_hook([(queue, registry)].into(), consuming, call, on_death).await
         };
         #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
         let running = self.tasks.relay_during(running);
@@ -131,7 +131,7 @@ impl<S: Clone + Send + Sync + 'static> Handlers<S> {
         rules.attempts = T::ATTEMPTS;
         rules.time_limit = T::TIME_LIMIT;
         self.registry = self.registry.and_then(|mut registry| {
-            registry.add(T::NAME, rules, T::VERSION, handler).map(|()| registry)
+            registry.add_version(T::NAME, rules, T::VERSION, handler).map(|()| registry)
         });
         self
     }

@@ -56,7 +56,18 @@ impl<T> Default for Registry<T> {
 
 impl<T: Clone + Send + Sync + 'static> Registry<T> {
     /// Adds a task. The settings that it lacks are those of the consumer.
-    pub fn add(&mut self, name: &str, rules: Policy, version: u32, value: T) -> Result<(), Error> {
+    pub fn add(&mut self, name: &str, rules: Policy, value: T) -> Result<(), Error> {
+        self.add_version(name, rules, FIRST_VERSION, value)
+    }
+
+    /// Like [`Self::add`], for a handler that knows the task up to `version`.
+    pub fn add_version(
+        &mut self,
+        name: &str,
+        rules: Policy,
+        version: u32,
+        value: T,
+    ) -> Result<(), Error> {
         let version = version.max(FIRST_VERSION);
         let fault = if rules.attempts == Some(0) {
             "needs at least one attempt"
@@ -94,7 +105,20 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
     }
 
     /// Runs the known tasks of each queue with `handler`, and leaves the others to other workers.
-    pub async fn run(
+    pub async fn run<F>(
+        by_queue: BTreeMap<String, Self>,
+        consuming: Consuming,
+        handler: impl Fn(T, Attempt) -> F + Send + Sync + 'static,
+    ) -> Result<(), Error>
+    where
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        let handler = move |task, attempt| handler(task, attempt).boxed();
+        Self::run_with_hook(by_queue, consuming, handler, None).await
+    }
+
+    /// Like [`Self::run`], and tells `on_death` of each dead task.
+    pub async fn run_with_hook(
         by_queue: BTreeMap<String, Self>,
         consuming: Consuming,
         handler: impl Fn(T, Attempt) -> Work + Send + Sync + 'static,

@@ -137,7 +137,7 @@ class Tasks:
 
     def flow(self, id: str) -> Submitted:
         """Follows the latest flow that was submitted with this ID, also in another process."""
-        return Submitted(self, _althing.Tracker.of_flow(id), keeps_result=True)
+        return Submitted._of(self, _althing.Tracker.of_flow(id), keeps_result=True)
 
     @property
     def queue(self) -> Queue:

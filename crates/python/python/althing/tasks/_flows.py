@@ -44,7 +44,7 @@ class Step:
     """One task of a flow. `Task.call` and `Task.step` create it."""
 
     _tasks: "Tasks"
-    _call: Call
+    _stored: Call
 
 
 def chain(*stages: "Step | Flow") -> "Flow":
@@ -90,7 +90,7 @@ class Flow:
         if not isinstance(on_failure, Step | None):
             raise TypeError("`on_failure` takes one step (write `task.call(...)` or `task.step()`)")
         tasks, retention = self._check_owners(on_failure)
-        callback = [on_failure._call] if on_failure else []
+        callback = [on_failure._stored] if on_failure else []
         keep = seconds(keep_result)
 
         with ExitStack() as hooks:
@@ -103,7 +103,7 @@ class Flow:
             prepared = _althing.PreparedFlow.prepare(tasks._connection, stages, options).wait()
             _transport.store_all(tasks, prepared.parcels, transaction)
             prepared.confirm(tasks._connection).wait()
-        return Submitted(tasks, prepared.tracker, bool(keep))
+        return Submitted._of(tasks, prepared.tracker, bool(keep))
 
     def _check_owners(self, on_failure: Step | None) -> "tuple[Tasks, float]":
         """Returns the first `Tasks`, and the shortest retention that any has set."""
@@ -126,7 +126,7 @@ def _retention(tasks: "Tasks") -> float:
 
 def _as_flow(part: object) -> Flow:
     if isinstance(part, Step):
-        return Flow([part._call], [part._tasks])
+        return Flow([part._stored], [part._tasks])
     if isinstance(part, Flow):
         return part
     raise TypeError("a flow takes steps and flows (write `task.call(...)` or `task.step()`)")

@@ -38,7 +38,18 @@ class Status:
 class Submitted:
     """A task or a flow that was sent."""
 
-    def __init__(self, tasks: "Tasks", tracker: _althing.Tracker, keeps_result: bool) -> None:
+    def __init__(
+        self, tasks: "Tasks", id: str, task: str, queues: list[str], keeps_result: bool
+    ) -> None:
+        self._follow(tasks, _althing.Tracker.of_task(id, task, queues, keeps_result), keeps_result)
+
+    @classmethod
+    def _of(cls, tasks: "Tasks", tracker: _althing.Tracker, keeps_result: bool) -> "Submitted":
+        submitted = cls.__new__(cls)
+        submitted._follow(tasks, tracker, keeps_result)
+        return submitted
+
+    def _follow(self, tasks: "Tasks", tracker: _althing.Tracker, keeps_result: bool) -> None:
         self.id = tracker.id
         self._tasks = tasks
         self._tracker = tracker

@@ -66,7 +66,7 @@ class Sender(Generic[P]):
     def submitted(self, id: str) -> Submitted:
         """Follows the latest task that was submitted with this ID, also in another process."""
         queues = list(dict.fromkeys([self._queue, *self._task._tasks.queues]))
-        return self._submitted(_althing.Tracker.of_task(id, self._task.name, queues, self._keeps))
+        return Submitted(self._task._tasks, id, self._task.name, queues, self._keeps)
 
     def call(self, /, *args: P.args, **kwargs: P.kwargs) -> Step:
         """Returns a step for `chain` or `group`, with all its arguments."""
@@ -95,7 +95,7 @@ class Sender(Generic[P]):
         return bool(self._task._rules.keep_result)
 
     def _submitted(self, tracker: _althing.Tracker) -> Submitted:
-        return Submitted(self._task._tasks, tracker, self._keeps)
+        return Submitted._of(self._task._tasks, tracker, self._keeps)
 
     def _track(
         self, parcel: Parcel, receipt: Receipt
