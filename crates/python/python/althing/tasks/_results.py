@@ -39,9 +39,13 @@ class Submitted:
     """A task or a flow that was sent."""
 
     def __init__(
-        self, tasks: "Tasks", id: str, task: str, queues: list[str], keeps_result: bool
+        self, tasks: "Tasks", id: str, task: str | None, queues: list[str], keeps_result: bool
     ) -> None:
-        self._follow(tasks, _althing.Tracker.of_task(id, task, queues, keeps_result), keeps_result)
+        if task is None:
+            tracker = _althing.Tracker.of_flow(id)
+        else:
+            tracker = _althing.Tracker.of_task(id, task, queues, keeps_result)
+        self._follow(tasks, tracker, keeps_result)
 
     @classmethod
     def _of(cls, tasks: "Tasks", tracker: _althing.Tracker, keeps_result: bool) -> "Submitted":
