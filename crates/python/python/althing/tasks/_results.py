@@ -38,6 +38,8 @@ class Status:
 class Submitted:
     """A task or a flow that was sent."""
 
+    id: str
+
     def __init__(
         self, tasks: "Tasks", id: str, task: str | None, queues: list[str], keeps_result: bool
     ) -> None:
