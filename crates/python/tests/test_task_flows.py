@@ -20,7 +20,7 @@ from redis import Redis
 import althing
 import servers
 from althing import outbox
-from althing.tasks import Attempt, Retry, Tasks, around_attempt, chain, current, group
+from althing.tasks import Attempt, Retry, Submitted, Tasks, around_attempt, chain, current, group
 from support import TESTS, TIMEOUT, across_processes, eventually, running
 
 tasks = Tasks("flows", attempts=3, backoff=(3600, 3600), other_queues=["flows.slow"])
@@ -240,6 +240,7 @@ def test_a_flow_with_a_former_id_is_a_new_flow(
         both = [flow.submit(id="weekly", keep_result=60) for _ in range(2)]
         assert (althing_drain(), [it.result(0)[1] for it in both]) == (2, [number] * 2)
         assert tasks.flow("weekly").result(0)[1] == number
+        assert Submitted(tasks, "weekly", None, [], True).result(0)[1] == number
         althing_client.kv.delete("althing/task-flows/weekly")
 
 

@@ -260,6 +260,26 @@ async fn a_dead_step_calls_back_and_its_replay_continues_the_flow() -> Result<()
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_members_of_a_group_all_report_progress_and_none_fails() -> Result<(), Error> {
+    const MEMBERS: u32 = 300;
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let althing = Althing::connect(&format!("sqlite:{}/db", folder.path().display())).await?;
+    let tasks = althing.tasks("work");
+    let members = Flow::group((0..MEMBERS).map(|number| tasks.call(&echo(number))));
+    members.id("all").keep_result(HOUR).submit(&althing).await?;
+
+    let all_run = Arc::new(tokio::sync::Barrier::new(MEMBERS as usize));
+    let report = async |Echo { value }, all_run: Arc<tokio::sync::Barrier>, attempt: Attempt| {
+        all_run.wait().await;
+        attempt.set_progress(&value).map(|()| value)
+    };
+    tokio::spawn(tasks.handlers(all_run).on(report).run(Worker::new(MEMBERS)));
+
+    assert_eq!(tasks.flow("all").result::<Vec<u32>>().await?, Vec::from_iter(0..MEMBERS));
+    Ok(())
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_flow_leaves_no_step_and_no_plan() -> Result<(), Error> {
     let site = Site::new();
