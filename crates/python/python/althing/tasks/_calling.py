@@ -44,9 +44,12 @@ class Invocation:
         try:
             with ExitStack() as hooks:
                 _hooks.attempts.enter(hooks, attempt)
-                hooks.push(self._note_context)
-                with self.interruptible():
-                    result = attempt._task(*attempt.args, **attempt.kwargs)
+                try:
+                    with self.interruptible():
+                        result = attempt._task(*attempt.args, **attempt.kwargs)
+                except BaseException:
+                    self._failure_context = copy_context()
+                    raise
                 # A plain decorator can hide an `async def`.
                 if inspect.iscoroutine(result):
                     return self._await(hooks.pop_all(), result)
@@ -109,15 +112,14 @@ class Invocation:
                     body = attempt._task(*attempt.args, **attempt.kwargs)
                 stack.callback(body.close)
                 await _hooks.async_attempts.enter_async(stack, attempt)
-                stack.push(self._note_context)
-                with self.cancellable():
-                    attempt.result = await body
+                try:
+                    with self.cancellable():
+                        attempt.result = await body
+                except BaseException:
+                    self._failure_context = copy_context()
+                    raise
         except BaseException as error:
             self.error = error
-
-    def _note_context(self, kind: type[BaseException] | None, *_: object) -> None:
-        if kind and self._failure_context is None:
-            self._failure_context = copy_context()
 
     def _reject(self, reason: str, error: BaseException, trace: str | None) -> None:
         attempt = self.attempt
