@@ -244,7 +244,9 @@ impl Queue {
     }
 
     fn cancel(&self, py: Python<'_>, id: String) -> PyResult<Call> {
-        self.write(py, async move |queue| queue.cancel(&id).await)
+        self.write(py, async move |queue| {
+            althing::tasks::binding::cancel_message(&queue, &id).await
+        })
     }
 
     /// Returns whether the message with this chosen ID is unfinished, if the engine can tell.

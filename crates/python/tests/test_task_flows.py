@@ -321,6 +321,31 @@ def test_a_task_in_the_outbox_has_a_state_and_can_be_cancelled(worker: Any, url:
     assert cancelled.status().state == "cancelled"
 
 
+@on_sqlite
+def test_submissions_in_the_outbox_with_one_id_are_one(worker: Any, url: str) -> None:
+    def submit_flow(id: str) -> Submitted:
+        return chain(add.call(1, 2), add.step(3)).submit(
+            id=id, transaction=database, keep_result=60
+        )
+
+    tasks.queue.create()
+    with closing(sqlite3.connect(url.removeprefix("sqlite:"))) as database:
+        database.executescript(";".join(outbox.schema("sqlite")))
+        direct = chain(add.call(1, 2), add.step(3)).submit(id="by ID", keep_result=60)
+        with database:
+            flows = [submit_flow(it) for it in ["by ID", "by ID", "by handle", "by handle"]]
+            twins = [report.options(id="twin", transaction=database).submit(it) for it in "ab"]
+            withdrawn = report.options(id="withdrawn", transaction=database).submit("c")
+            assert not withdrawn.cancel()
+    assert tasks.flow("by ID").cancel()
+    assert flows[3].cancel()
+    assert tasks.queue.cancel("withdrawn")
+
+    with worker("-j1"):
+        assert [it.result(TIMEOUT) for it in twins] == ["a", "a"]
+    assert {it.status().state for it in [direct, *flows, withdrawn]} == {"cancelled"}
+
+
 def test_a_test_sees_states_and_the_callback_for_a_failure(
     althing_drain: Callable[..., int], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -254,7 +254,7 @@ async fn a_dead_step_calls_back_and_its_replay_continues_the_flow() -> Result<()
     assert_eq!(state(&submitted).await, State::Failed);
 
     site.tasks.queue().replay().await?;
-    assert_eq!(state(&submitted).await, State::Waiting);
+    assert_eq!(state(&submitted).await, State::Running, "the flow has begun");
     assert_eq!(site.work().await, ["first", "second"]);
     assert_eq!(state(&submitted).await, State::Done);
     Ok(())

@@ -52,7 +52,7 @@ pub mod binding {
     pub use super::envelope::Extras;
     pub use super::flow::{Parcel, PreparedFlow};
     pub use super::followed::{Followed, Start, Try};
-    pub use super::tracking::{Handover, Tracker};
+    pub use super::tracking::{Handover, Tracker, cancel_message};
     pub use super::value::Value;
 }
 

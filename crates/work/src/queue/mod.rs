@@ -270,6 +270,12 @@ impl Queue {
         queues.is_unfinished(name, id).await
     }
 
+    /// Returns its connection and its name.
+    #[doc(hidden)]
+    pub fn parts(&self) -> Result<(&Client, &GroupName), Error> {
+        Ok((&self.client, self.name.as_ref().map_err(Clone::clone)?))
+    }
+
     /// Returns the next page of finished messages after the cursor `after`.
     pub(crate) async fn list_finished(
         &self,

@@ -91,7 +91,7 @@ impl Flow {
             let _ = timeout(NOTICE_WAIT, writing).await;
         }
 
-        let tracker = Tracker::of_flow(&token, Some(&start.queue));
+        let tracker = Tracker::of_start(&token, &id, &start.queue);
         Ok(PreparedFlow { parcels: vec![start], tracker, run: None })
     }
 }
@@ -176,7 +176,7 @@ impl PreparedFlow {
         if has_id {
             plan.token = take_id(client, &plan).await?;
         }
-        let tracker = Tracker::of_flow(&plan.token, None);
+        let tracker = Tracker::of_flow(&plan.token);
         if has_id && Records::new(client).read(&plan.token).await?.is_some() {
             return Ok(Self { parcels: Vec::new(), tracker, run: None });
         }
@@ -217,7 +217,7 @@ async fn take_id(client: &Client, plan: &Plan) -> Result<String, Error> {
             Some(entry) => {
                 let holder = String::from_utf8_lossy(&entry.value).into_owned();
                 // As with a task, these two ends free the ID.
-                let state = Tracker::of_flow(&holder, None).status(client).await?.state;
+                let state = Tracker::of_flow(&holder).status(client).await?.state;
                 if holder == plan.token || !matches!(state, State::Cancelled | State::Expired) {
                     return Ok(holder);
                 }

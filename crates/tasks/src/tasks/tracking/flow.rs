@@ -5,13 +5,16 @@ use althing_engine_api::Error;
 use althing_work::queue::Stage;
 use althing_work::queue::engine::Rows;
 
-use super::Target;
 use super::place::{self, Place};
 use super::status::{State, Status, stop_of};
+use super::{Target, Tracker};
 use crate::tasks::envelope::Envelope;
 use crate::tasks::flow::{FlowRun, FlowStart, Node, read_tally};
 use crate::tasks::record::{Ending, Record, Records, Stop, Time};
 use crate::tasks::sequel;
+
+/// Maximum number of waiting starts with one ID that a cancellation deletes.
+const NAMESAKES_MAX: usize = 1000;
 
 /// What the queues have of a flow.
 enum Steps {
@@ -62,7 +65,8 @@ pub(super) async fn status(target: &Target, client: &Client) -> Result<Status, E
             status.done(records.results(Default::default()).load(&stored).await?)
         }
         (Some(Ending::Cancelled), _) => status.ended_as(State::Cancelled),
-        (_, Steps::Open { has_begun }) => status.open(has_begun),
+        // A replay makes the first step look new.
+        (failure, Steps::Open { has_begun }) => status.open(has_begun || failure.is_some()),
         (_, Steps::Dead(stop)) | (Some(Ending::Failed(stop)), Steps::Gone) => status.stopped(stop),
         (None, Steps::Gone) if is_starting => status.open(false),
         (None, Steps::Gone) => match sequel::read_result(client, &token).await? {
@@ -74,13 +78,33 @@ pub(super) async fn status(target: &Target, client: &Client) -> Result<Status, E
     })
 }
 
+/// All open submissions with one ID are one flow, although only a worker finds that out of those
+/// from transactions. So it cancels them all, or else the next would take the ID.
 pub(super) async fn cancel(target: &Target, client: &Client) -> Result<bool, Error> {
+    if !cancel_one(target, client).await? {
+        return Ok(false);
+    }
+    let Some(id) = target.known().flow_id else { return Ok(true) };
+
+    for _ in 0..NAMESAKES_MAX {
+        let Some((token, queue)) = find_start(client, &id).await? else { break };
+        if !cancel_one(&Tracker::of_start(&token, &id, &queue).0, client).await? {
+            break;
+        }
+    }
+    if let Some(holder) = client.kv().get(&FlowRun::id_key(&id)).await? {
+        cancel_one(&Tracker::of_flow(&String::from_utf8_lossy(&holder.value)).0, client).await?;
+    }
+    Ok(true)
+}
+
+async fn cancel_one(target: &Target, client: &Client) -> Result<bool, Error> {
     let records = Records::new(client);
     let token = find_token(target, client).await?;
     let before = records.read(&token).await?;
     if let Some(holder) = before.as_ref().and_then(|record| record.duplicate_of.as_deref()) {
         target.note_stored(Some(holder));
-        return Box::pin(cancel(target, client)).await;
+        return Box::pin(cancel_one(target, client)).await;
     }
 
     let run = FlowRun::load(client, &token).await?;
@@ -94,6 +118,7 @@ pub(super) async fn cancel(target: &Target, client: &Client) -> Result<bool, Err
         Some(run) => run.plan.new_record(),
         None => Record { id: target.id.clone(), sent: Time::now(), ..Record::default() },
     };
+    target.known.lock().flow_id.get_or_insert_with(|| new.id.clone());
     match records.cancel(&token, &new).await {
         Ok(false) => return Ok(false),
         // Cancelling is a way to make room.

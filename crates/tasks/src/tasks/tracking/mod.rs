@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
 pub use self::status::{State, Status};
-pub use self::task::Handover;
+pub use self::task::{Handover, cancel_message};
 use super::envelope::Envelope;
 use super::flow::Plan;
 use super::record::{Record, Records};
@@ -143,6 +143,8 @@ struct Known {
     unsent: Option<Arc<Record>>,
     /// The queue that gets a flow from a transaction.
     start_queue: Option<String>,
+    /// The ID that the sender has given a flow which has not started.
+    flow_id: Option<String>,
     plan: Option<Arc<Plan>>,
     /// The number of the flow's steps that a search need not look at again.
     passed_steps: usize,
@@ -167,11 +169,17 @@ impl Tracker {
         Self::new_flow(id, Known::default())
     }
 
-    pub(super) fn of_flow(token: &str, start_queue: Option<&str>) -> Self {
+    pub(super) fn of_flow(token: &str) -> Self {
+        let known = Known { token: Some(token.to_owned()), was_stored: true, ..Known::default() };
+        Self::new_flow(token, known)
+    }
+
+    /// Follows a flow whose start goes through this queue.
+    pub(super) fn of_start(token: &str, id: &str, queue: &str) -> Self {
         let known = Known {
             token: Some(token.to_owned()),
-            was_stored: start_queue.is_none(),
-            start_queue: start_queue.map(str::to_owned),
+            start_queue: Some(queue.to_owned()),
+            flow_id: Some(id.to_owned()),
             ..Known::default()
         };
         Self::new_flow(token, known)

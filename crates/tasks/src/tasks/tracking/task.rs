@@ -6,7 +6,7 @@ use std::time::Duration;
 use althing_client::{Client, logging};
 use althing_engine_api::Error;
 use althing_macros::compile_once;
-use althing_work::queue::{Message, Stage};
+use althing_work::queue::{Message, Queue, Stage};
 use tokio::time::timeout;
 
 use super::place::{self, Place};
@@ -15,6 +15,9 @@ use super::{Known, Target, Tracker};
 use crate::tasks::envelope::{Envelope, no_task_error};
 use crate::tasks::record::{Ending, Record, Records};
 use crate::tasks::sequel;
+
+/// How much later than a transaction's task another can be sent, and still commit before it.
+const RACE_TIME: Duration = Duration::from_secs(60);
 
 /// What has become of the message of a submission.
 #[derive(Clone, Debug)]
@@ -45,15 +48,8 @@ impl Handover {
         let check = async {
             let id = message.chosen_id()?;
             client.queues().await.ok()?.unrelayed()?;
-            let place = Place::anywhere(client, queue, id).await.ok()?;
-
             let task = Envelope::parse(&message.body).ok()?;
-            let earlier = match &place {
-                Place::Gone => return None,
-                Place::Done => Records::new(client).token_of(id, Some(task.name())).await.ok()?,
-                stored => token_in(stored, task.name()).flatten(),
-            };
-            Some(earlier)
+            find_holder(client, queue, id, task.name()).await.ok()?
         };
 
         let known = timeout(Self::CHECK_TIME, check).await.ok().flatten();
@@ -111,6 +107,22 @@ impl Tracker {
         }
         Ok(tracker)
     }
+}
+
+/// Like [`Queue::cancel`]. A task in the outbox has no record yet, so it gets one that says so.
+#[compile_once]
+pub async fn cancel_message(queue: &Queue, id: &str) -> Result<bool, Error> {
+    Message::validate_id(id)?;
+    let body = queue.find_unrelayed(id).await?.unwrap_or_default();
+    if let Ok(envelope) = Envelope::parse(&body)
+        && let Some(ticket) = &envelope.record
+    {
+        let (client, name) = queue.parts()?;
+        let new = Record::of_task(name.queue(), &Message::default().id(id), &envelope, ticket);
+        // The message is cancelled without it too, as on a full engine.
+        let _ = Records::new(client).cancel(&ticket.token, &new).await;
+    }
+    queue.cancel(id).await
 }
 
 /// The message and the record of one submission.
@@ -193,7 +205,10 @@ pub(super) async fn cancel(target: &Target, task: &str, client: &Client) -> Resu
         let Known { was_stored: false, unsent: Some(new), .. } = target.known() else {
             return Ok(false);
         };
-        let Some(token) = token.filter(|_| record.is_none()) else { return Ok(false) };
+        // Its row is out of reach, and would keep a chosen ID from the task that replaces it.
+        let Some(token) = token.filter(|token| record.is_none() && *token == target.id) else {
+            return Ok(false);
+        };
         return Records::new(client).cancel(&token, &new).await;
     };
     let envelope = Envelope::parse(body).map_err(no_task_error)?;
@@ -220,10 +235,39 @@ async fn sight(target: &Target, task: &str, client: &Client) -> Result<Sighting,
         return Ok(own);
     }
 
-    match target.known().earlier_token {
-        Some(earlier) => sight_token(target, task, client, Some(earlier)).await,
-        None => Ok(own),
+    let Known { earlier_token, was_stored, unsent, .. } = target.known();
+    if earlier_token.is_some() {
+        return sight_token(target, task, client, earlier_token).await;
     }
+
+    // The sender could not see a task with its ID in the same transaction, or in another open one.
+    if let Some(unsent) = unsent.filter(|_| !was_stored)
+        && let Some(Some(holder)) = find_holder(client, &unsent.queue, &target.id, task).await?
+    {
+        let other = sight_token(target, task, client, Some(holder)).await?;
+        let ticket = other.place.body().and_then(|body| Envelope::parse(body).ok()?.record);
+        let sent = ticket.map(|ticket| ticket.sent).or_else(|| Some(other.record.as_ref()?.sent));
+        if sent.is_some_and(|sent| sent.to_system_time() < unsent.sent.to_system_time() + RACE_TIME)
+        {
+            target.known.lock().earlier_token.clone_from(&other.token);
+            return Ok(other);
+        }
+    }
+    Ok(own)
+}
+
+/// Returns `None` if the ID is free, and else the token of the submission that has it, if any.
+async fn find_holder(
+    client: &Client,
+    queue: &str,
+    id: &str,
+    task: &str,
+) -> Result<Option<Option<String>>, Error> {
+    Ok(match Place::anywhere(client, queue, id).await? {
+        Place::Gone => None,
+        Place::Done => Some(Records::new(client).token_of(id, Some(task)).await?),
+        stored => Some(token_in(&stored, task).flatten()),
+    })
 }
 
 /// Reads the record last, because a worker writes it before it ends the message.
