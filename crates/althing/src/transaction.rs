@@ -64,6 +64,10 @@ pub use althing_transaction::transaction::{Pooled, Postgres};
 #[cfg(feature = "sqlite")]
 pub use althing_transaction::transaction::{Sqlite, SqliteConnection};
 
+// Only Python needs these.
+#[doc(hidden)]
+pub use althing_transaction::transaction::{Answer, Passage, Question};
+
 // A type alias would break `use DoubtKind::*`.
 #[doc(hidden)]
 #[deprecated(since = "0.2.0", note = "use `InDoubtReason`")]

@@ -15,6 +15,7 @@
 //!   results. A call travels by `_json_calls.py`, or by `_pool`, which pickles it.
 //! - `build_hook.py` compiles the module and the command for the root's `pyproject.toml`.
 
+mod barrier;
 mod call;
 mod claim;
 mod connection;
@@ -48,6 +49,7 @@ mod worker;
 mod _althing {
     #[pymodule_export]
     use crate::{
+        barrier::Passage,
         call::{Call, Notifier},
         claim::{Guard, Resource},
         connection::{Connection, exported_url, translate_url},

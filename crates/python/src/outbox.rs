@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use futures_util::FutureExt as _;
 use pyo3::prelude::*;
 
+use crate::barrier::{self, Passage};
 use crate::convert::{Fields, Seconds, raise};
 use crate::queue::Outgoing;
 
@@ -61,9 +62,16 @@ impl Statements {
 
     /// See [`Barrier::inserts`].
     fn barrier(&self, headers: BTreeMap<String, String>) -> PyResult<Vec<(String, bool)>> {
-        let barrier = Barrier::from_headers(|name| headers.get(name).map(String::as_str));
-        let barrier = barrier.map_err(|it| raise(Error::new(ErrorKind::Input, it.to_string())))?;
-        Ok(barrier.inserts(self.barrier_dialect()))
+        Ok(barrier::of_headers(&headers)?.inserts(self.barrier_dialect()))
+    }
+
+    fn passage(&self, headers: BTreeMap<String, String>) -> PyResult<Passage> {
+        Ok(Passage::new(barrier::of_headers(&headers)?, self.barrier_dialect()))
+    }
+
+    /// See [`Barrier::prunings`].
+    fn barrier_prunings(&self, age: Seconds) -> PyResult<[String; 2]> {
+        Barrier::prunings(self.barrier_dialect(), age.0).map_err(barrier::input_error)
     }
 
     /// Returns the statement that deletes one batch.

@@ -1,6 +1,7 @@
 //! Transactions over PostgreSQL and MariaDB or MySQL while the coordinator, the databases and the
 //! network fail.
 
+mod barrier;
 mod cancelled;
 mod crashes;
 mod deciders;
@@ -68,7 +69,8 @@ const TESTS: &[(&str, Test)] = tests![
     Together traps::connections_of_other_pools_take_part,
     Together traps::errors_of_later_statements_are_reported,
     Together traps::databases_of_sqlx_take_part,
-    Together traps::a_barrier_lets_each_call_through_once,
+    Alone barrier::a_barrier_lets_each_call_through_once,
+    Alone barrier::an_undo_beside_its_step_is_right_at_each_isolation_level,
     Alone cancelled::a_cancelled_statement_affects_no_other_transaction,
     Alone recovery::outcomes_are_known_without_autocommit,
     Together recovery::a_sweep_skips_a_transaction_that_began_during_it,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing::transaction::{
-    Barrier, Connection, Database, InDoubtReason, MySql, Outcome, Pooled, Postgres, Protocol,
+    Connection, Database, InDoubtReason, MySql, Outcome, Pooled, Postgres, Protocol,
     SqliteConnection, SweepReport, Transaction, Transactions,
 };
 use althing::{Error, ErrorKind};
@@ -524,40 +524,6 @@ async fn reports_later_errors<C: Connection>(connection: &mut C) {
     }
     let rows = connection.run("SELECT 1; SELECT 2, NULL").await.expect("nothing is wrong");
     assert_eq!(rows, [["2", ""]]);
-}
-
-pub(crate) async fn a_barrier_lets_each_call_through_once(bank: &Bank) {
-    // Connecting creates the barrier table.
-    let _databases = bank.databases().await;
-    let (mut east, connection) =
-        tokio_postgres::connect(&bank.postgres.url(), NoTls).await.expect("a server");
-    tokio::spawn(connection);
-    enter_in_any_order(&mut east).await;
-    let mut west = mysql_async::Conn::from_url(bank.mysql.url()).await.expect("a server");
-    enter_in_any_order(&mut west).await;
-    west.disconnect().await.expect("it closes");
-}
-
-async fn enter_in_any_order<C: Connection>(connection: &mut C) {
-    for (branch, operation, is_to_be_done) in [
-        (0, "do", true),
-        (0, "do", false),
-        (0, "undo", true),
-        (0, "undo", false),
-        // The cancel overtakes its try.
-        (1, "cancel", false),
-        (1, "try", false),
-        (1, "cancel", false),
-        // A confirm without a try does nothing.
-        (2, "confirm", false),
-        (3, "try", true),
-        (3, "confirm", true),
-        (3, "confirm", false),
-    ] {
-        let barrier = Barrier::new("overtaken", branch, operation).expect("valid text");
-        let entered = barrier.enter(connection).await.expect("the table is there");
-        assert_eq!(entered, is_to_be_done, "{operation} of branch {branch}");
-    }
 }
 
 /// Sweeps until the report satisfies `is_so`.

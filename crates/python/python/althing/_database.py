@@ -1,7 +1,9 @@
 """Runs a statement on the application's own connection, whichever library it is from."""
 
 import re
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from functools import partial
 from importlib import import_module
 from typing import Any, NamedTuple, TypeAlias
 
@@ -10,6 +12,14 @@ from .errors import InvalidInput, Unsupported
 
 Statement: TypeAlias = tuple[str, list[object]]
 Build: TypeAlias = Callable[[_althing.Statements], Statement]
+
+
+class Reply(NamedTuple):
+    """What a statement has changed or found."""
+
+    rows: int
+    value: Any = None
+    """The first value that a query has found."""
 
 
 class _Driver(NamedTuple):
@@ -38,11 +48,20 @@ _DRIVERS = {
 
 def execute(connection: Any, build: Build, *, needs_transaction: bool = True) -> int:
     """Runs a statement, and returns the number of rows that it has changed."""
-    if _is_async(connection):
-        raise InvalidInput("this connection is for asyncio (use `althing.aio.outbox` or `…_async`)")
-    if "sqlalchemy" in (libraries := _libraries(connection)):
-        return _execute_with_sqlalchemy(connection, build, needs_transaction)
-    if "django" in libraries and hasattr(connection, "vendor"):
+    return run(connection, build, needs_transaction).rows
+
+
+async def execute_async(connection: Any, build: Build, *, needs_transaction: bool = True) -> int:
+    """Like `execute`, for the asyncio connections of psycopg and SQLAlchemy."""
+    return (await run_async(connection, build, needs_transaction)).rows
+
+
+def run(connection: Any, build: Build, needs_transaction: bool) -> Reply:
+    """Runs a statement or a query."""
+    _require_blocking(connection)
+    if "sqlalchemy" in _libraries(connection):
+        return _run_with_sqlalchemy(connection, build, needs_transaction)
+    if _is_django(connection):
         driver = _Driver(connection.vendor, "%s", lambda it: it.get_autocommit())
     else:
         driver = _driver(connection)
@@ -50,28 +69,107 @@ def execute(connection: Any, build: Build, *, needs_transaction: bool = True) ->
     cursor = connection.cursor()
     try:
         cursor.execute(*_positional(build, driver))
-        return _count(cursor.rowcount)
+        return _found(cursor.fetchall()) if cursor.description else _changed(cursor.rowcount)
     finally:
         cursor.close()
 
 
-async def execute_async(connection: Any, build: Build, *, needs_transaction: bool = True) -> int:
-    """Like `execute`, for the asyncio connections of psycopg and SQLAlchemy."""
-    if not _is_async(connection):
-        hint = "use `althing.outbox`, or an asyncio connection of psycopg or SQLAlchemy"
-        raise InvalidInput(f"this connection is not for asyncio, or is unsupported ({hint})")
+async def run_async(connection: Any, build: Build, needs_transaction: bool) -> Reply:
+    """Like `run`, for asyncio."""
+    _require_async(connection)
     if "sqlalchemy" in _libraries(connection):
         # A scoped session returns its current one when it is called.
         target = connection() if callable(connection) else connection
-        return int(await target.run_sync(_execute_with_sqlalchemy, build, needs_transaction))
+        reply: Reply = await target.run_sync(_run_with_sqlalchemy, build, needs_transaction)
+        return reply
     driver = _driver(connection)
     _check(needs_transaction and driver.commits_alone(connection))
     async with connection.cursor() as cursor:
         await cursor.execute(*_positional(build, driver))
-        return _count(cursor.rowcount)
+        return _found(await cursor.fetchall()) if cursor.description else _changed(cursor.rowcount)
 
 
-def _execute_with_sqlalchemy(target: Any, build: Build, needs_transaction: bool) -> int:
+@contextmanager
+def transaction(source: Any) -> Iterator[Any]:
+    """Yields a connection within a transaction, and commits that or rolls it back."""
+    _require_blocking(source)
+    if _is_django(source):
+        with import_module("django.db.transaction").atomic(using=source.alias):
+            yield source
+        return
+    if _is_factory(source):
+        with source.begin() as connection:
+            yield connection
+        return
+
+    if _is_in_autocommit(source):
+        _control(source, "BEGIN")
+        # The methods of some drivers do nothing in this mode.
+        commit = partial(_control, source, "COMMIT")
+        roll_back = partial(_control, source, "ROLLBACK")
+    else:
+        commit = source.commit
+        roll_back = source.rollback
+    try:
+        yield source
+        commit()
+    except BaseException:
+        with suppress(Exception):
+            roll_back()
+        raise
+
+
+@asynccontextmanager
+async def transaction_async(source: Any) -> AsyncIterator[Any]:
+    """Like `transaction`, for asyncio."""
+    _require_async(source)
+    if _is_factory(source):
+        async with source.begin() as connection:
+            yield connection
+        return
+
+    if _is_in_autocommit(source):
+        await source.execute("BEGIN")
+    try:
+        yield source
+        await source.commit()
+    except BaseException:
+        with suppress(Exception):
+            await source.rollback()
+        raise
+
+
+def _control(connection: Any, statement: str) -> None:
+    with closing(connection.cursor()) as cursor:
+        cursor.execute(statement)
+
+
+def _is_django(connection: object) -> bool:
+    return "django" in _libraries(connection) and hasattr(connection, "vendor")
+
+
+def _is_factory(source: object) -> bool:
+    """Whether it is an `Engine` or a `sessionmaker` of SQLAlchemy."""
+    return "sqlalchemy" in _libraries(source) and not hasattr(source, "commit")
+
+
+def _is_in_autocommit(connection: object) -> bool:
+    is_plain = "sqlalchemy" not in _libraries(connection)
+    return is_plain and bool(_driver(connection).commits_alone(connection))
+
+
+def _require_blocking(connection: object) -> None:
+    if _is_async(connection):
+        raise InvalidInput("this connection is for asyncio (use `althing.aio.outbox` or `…_async`)")
+
+
+def _require_async(connection: object) -> None:
+    if not _is_async(connection):
+        hint = "use `althing.outbox`, or an asyncio connection of psycopg or SQLAlchemy"
+        raise InvalidInput(f"this connection is not for asyncio, or is unsupported ({hint})")
+
+
+def _run_with_sqlalchemy(target: Any, build: Build, needs_transaction: bool) -> Reply:
     connection = target.connection() if hasattr(target, "get_bind") else target
     if not hasattr(connection, "_is_autocommit_isolation"):
         hint = "pass the `Session` or `Connection` of the transaction"
@@ -80,7 +178,8 @@ def _execute_with_sqlalchemy(target: Any, build: Build, needs_transaction: bool)
     database = connection.dialect.name.replace("mariadb", "mysql")
     sql, arguments = _with_placeholders(build(_althing.Statements(database)), ":p{}".format)
     named = {f"p{index}": value for index, value in enumerate(arguments)}
-    return _count(connection.execute(import_module("sqlalchemy").text(sql), named).rowcount)
+    result = connection.execute(import_module("sqlalchemy").text(sql), named)
+    return _found(result.fetchall()) if result.returns_rows else _changed(result.rowcount)
 
 
 def _commits_alone_under_sqlalchemy(connection: Any) -> object:
@@ -143,7 +242,14 @@ def _with_placeholders(statement: Statement, placeholder: Callable[[int], str]) 
     return re.sub(r"[$?](\d*)", replace, sql), used
 
 
-def _count(rows: int) -> int:
+def _changed(rows: int) -> Reply:
     if rows < 0:
         raise Unsupported("the driver does not count the changed rows (leave its pipeline mode)")
-    return rows
+    return Reply(rows)
+
+
+def _found(rows: Sequence[Any]) -> Reply:
+    """The application can have chosen rows that are dicts."""
+    if not rows:
+        return Reply(0)
+    return Reply(len(rows), next(iter(rows[0].values() if isinstance(rows[0], dict) else rows[0])))

@@ -163,7 +163,11 @@ impl fmt::Display for StatementError {
     }
 }
 
-impl std::error::Error for StatementError {}
+impl std::error::Error for StatementError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        self.refusal()
+    }
+}
 
 #[cfg(feature = "postgres")]
 mod postgres {

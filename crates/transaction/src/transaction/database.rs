@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::connection::{
     Connection, DiscardOnDrop, StatementError, check_in_sync, run_autocommitted,
 };
-use super::dialect::{DELETE_BATCH_SIZE, Dialect};
+use super::dialect::{DELETE_BATCH_SIZE, Dialect, SQLSTATE_NO_PRIVILEGE, select_owning_role_sql};
 use super::id::{BranchId, TransactionId};
 use super::overdue::{OverdueStatements, REQUEST_TIMEOUT};
 
@@ -286,6 +286,15 @@ impl<C: Connection> DatabaseState<C> {
         }
     }
 
+    /// PostgreSQL lets only that role and superusers finish a branch, and names neither.
+    async fn name_owning_role(&self, branch: &BranchId, error: StatementError) -> StatementError {
+        let found = self.run_even_if_blocked(&select_owning_role_sql(branch)).await;
+        let Some(role) = found.unwrap_or_default().concat().pop() else { return error };
+        let message =
+            format!("{error}; connect as `{role}`, which has prepared it, or as a superuser");
+        StatementError { message, ..error }
+    }
+
     /// Kills the MySQL session that still owns a prepared branch after its coordinator crashed or
     /// was fenced. Returns whether it did.
     async fn kill_owning_session(&self, branch: &BranchId) -> bool {
@@ -506,6 +515,9 @@ impl<C: Connection> Resolver for DatabaseState<C> {
                     }
                 }
                 Err(error)
+            }
+            Err(error) if error.has_code(SQLSTATE_NO_PRIVILEGE) => {
+                Err(self.name_owning_role(branch, error).await)
             }
             Err(error) => Err(error),
         }

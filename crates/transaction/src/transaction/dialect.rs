@@ -14,6 +14,37 @@ use super::xid::{FORMAT_ID, XA_RECOVER_QUERY, Xid};
 /// The table of commit markers, in the connection's default schema or database.
 pub(super) const MARKER_TABLE: &str = "althing_transactions";
 
+/// The definition of that table, as a literal, because the barrier's schema continues it.
+macro_rules! marker_table_sql {
+    (Postgres) => {
+        "CREATE TABLE IF NOT EXISTS althing_transactions (\
+         id varchar(120) PRIMARY KEY, outcome varchar(8) NOT NULL DEFAULT 'commit', \
+         written timestamptz NOT NULL DEFAULT now()); \
+         CREATE INDEX IF NOT EXISTS althing_transactions_written \
+         ON althing_transactions (written)"
+    };
+    (MySql) => {
+        "CREATE TABLE IF NOT EXISTS althing_transactions (\
+         id VARCHAR(120) CHARACTER SET ascii COLLATE ascii_bin PRIMARY KEY, \
+         outcome VARCHAR(8) NOT NULL DEFAULT 'commit', session BIGINT UNSIGNED, \
+         decider VARCHAR(24) CHARACTER SET ascii NOT NULL DEFAULT '', \
+         written TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP, INDEX (written)) \
+         ENGINE=InnoDB"
+    };
+    (Sqlite) => {
+        "CREATE TABLE IF NOT EXISTS althing_transactions (\
+         id TEXT PRIMARY KEY, outcome TEXT NOT NULL DEFAULT 'commit', \
+         written TEXT NOT NULL DEFAULT CURRENT_TIMESTAMP) WITHOUT ROWID; \
+         CREATE INDEX IF NOT EXISTS althing_transactions_written \
+         ON althing_transactions (written)"
+    };
+}
+pub(super) use marker_table_sql;
+
+/// The rows of a barrier outlast commit markers by eleven months, because a compensation can arrive
+/// for as long as it is retried.
+pub(super) const BARRIER_POSTDATING_DAYS: u32 = 335;
+
 /// The SQL dialect of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
@@ -27,6 +58,8 @@ pub enum Dialect {
 
 /// SQLSTATE for an unknown prepared statement: the application has reset the session.
 pub(super) const SQLSTATE_SESSION_RESET: &str = "26000";
+
+pub(super) const SQLSTATE_NO_PRIVILEGE: &str = "42501";
 
 /// Makes a PostgreSQL transaction wait for the disk, and only briefly for a lock.
 pub(super) const POSTGRES_DURABLE_WRITE: &str = "SET LOCAL lock_timeout = '4s'; \
@@ -252,14 +285,12 @@ impl Dialect {
         }
     }
 
-    /// Inserts a barrier row unless it exists. The row is postdated to outlast commit markers by
-    /// eleven months, because a compensation can arrive for as long as it is retried.
+    /// Inserts a barrier row unless it exists.
     pub(super) fn insert_barrier_sql(self, id: &str) -> String {
-        const EXTRA_RETENTION_DAYS: u32 = 335;
         let written = match self {
-            Self::Postgres => format!("now() + interval '{EXTRA_RETENTION_DAYS} days'"),
-            Self::Sqlite => format!("datetime('now', '{EXTRA_RETENTION_DAYS} days')"),
-            Self::MySql => format!("NOW() + INTERVAL {EXTRA_RETENTION_DAYS} DAY"),
+            Self::Postgres => format!("now() + interval '{BARRIER_POSTDATING_DAYS} days'"),
+            Self::Sqlite => format!("datetime('now', '{BARRIER_POSTDATING_DAYS} days')"),
+            Self::MySql => format!("NOW() + INTERVAL {BARRIER_POSTDATING_DAYS} DAY"),
         };
         self.insert_dated_marker_sql(id, &written)
     }
@@ -326,28 +357,9 @@ impl Dialect {
     /// Creates the table of commit markers.
     pub(super) const fn create_table_sql(self) -> &'static str {
         match self {
-            Self::Postgres => {
-                "CREATE TABLE IF NOT EXISTS althing_transactions (\
-                 id varchar(120) PRIMARY KEY, outcome varchar(8) NOT NULL DEFAULT 'commit', \
-                 written timestamptz NOT NULL DEFAULT now()); \
-                 CREATE INDEX IF NOT EXISTS althing_transactions_written \
-                 ON althing_transactions (written)"
-            }
-            Self::MySql => {
-                "CREATE TABLE IF NOT EXISTS althing_transactions (\
-                 id VARCHAR(120) CHARACTER SET ascii COLLATE ascii_bin PRIMARY KEY, \
-                 outcome VARCHAR(8) NOT NULL DEFAULT 'commit', session BIGINT UNSIGNED, \
-                 decider VARCHAR(24) CHARACTER SET ascii NOT NULL DEFAULT '', \
-                 written TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP, INDEX (written)) \
-                 ENGINE=InnoDB"
-            }
-            Self::Sqlite => {
-                "CREATE TABLE IF NOT EXISTS althing_transactions (\
-                 id TEXT PRIMARY KEY, outcome TEXT NOT NULL DEFAULT 'commit', \
-                 written TEXT NOT NULL DEFAULT CURRENT_TIMESTAMP) WITHOUT ROWID; \
-                 CREATE INDEX IF NOT EXISTS althing_transactions_written \
-                 ON althing_transactions (written)"
-            }
+            Self::Postgres => marker_table_sql!(Postgres),
+            Self::MySql => marker_table_sql!(MySql),
+            Self::Sqlite => marker_table_sql!(Sqlite),
         }
     }
 
@@ -479,6 +491,11 @@ fn marker_expression(name: &str, is_dedicated: bool) -> String {
 /// Returns a PostgreSQL string literal that does not depend on `standard_conforming_strings`.
 fn postgres_literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+}
+
+/// Selects the role that has prepared a branch on PostgreSQL.
+pub(super) fn select_owning_role_sql(branch: &BranchId) -> String {
+    format!("SELECT owner FROM pg_prepared_xacts WHERE gid = {}", postgres_literal(&branch.gid()))
 }
 
 fn xid_literal(branch: &BranchId) -> String {

@@ -28,6 +28,8 @@ mod sweep;
 mod xid;
 
 pub use barrier::Barrier;
+#[doc(hidden)]
+pub use barrier::{Answer, Passage, Question};
 #[cfg(feature = "postgres")]
 pub use connection::Pooled;
 pub use connection::{Connection, StatementError};

@@ -4,6 +4,7 @@ use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 use futures_util::stream::StreamExt as _;
 use sqlx::error::DatabaseError;
+use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgDatabaseError, PgSeverity};
 use sqlx::{
     AssertSqlSafe, ConnectOptions as _, Decode, Either, Executor, PgConnection, Pool, Postgres,
@@ -86,6 +87,26 @@ impl Connection for sqlx::MySqlConnection {
 
     fn is_closed(&self) -> bool {
         false
+    }
+}
+
+#[async_trait]
+impl<D> Connection for PoolConnection<D>
+where
+    D: sqlx::Database<Connection: Connection>,
+{
+    const DIALECT: Dialect = <D::Connection as Connection>::DIALECT;
+
+    async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
+        (**self).run(statements).await
+    }
+
+    fn is_closed(&self) -> bool {
+        false
+    }
+
+    fn abandon(mut self) {
+        self.close_on_drop();
     }
 }
 
