@@ -8,9 +8,9 @@ use std::error::Error;
 use std::time::Duration;
 
 use althing::tasks::Task;
-use althing::transaction::Barrier;
+use althing::transaction::{Barrier, Connection};
 use althing::work::{Attempt, Failure, Worker};
-use sqlx::PgPool;
+use sqlx::{MySqlPool, PgPool};
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Take {
@@ -30,10 +30,19 @@ impl Task for PutBack {
     const NAME: &str = "put_back";
 }
 
+#[derive(Clone)]
+enum Pool {
+    Postgres(PgPool),
+    MySql(MySqlPool),
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::var("ALTHING_ENGINE")?;
-    let pool = PgPool::connect(&url).await?;
+    let pool = match url.starts_with("mysql") {
+        true => Pool::MySql(MySqlPool::connect(&url).await?),
+        false => Pool::Postgres(PgPool::connect(&url).await?),
+    };
     let tasks = althing::Althing::connect(&url).await?.tasks("stock");
     let handlers = tasks
         .handlers(pool)
@@ -43,15 +52,25 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(handlers.run(Worker::new(8)).await?)
 }
 
-async fn add(item: i32, count: i32, pool: PgPool, attempt: Attempt) -> Result<(), Failure> {
-    let mut transaction = pool.begin().await?;
-    if Barrier::of(&attempt)?.enter(&mut *transaction).await? {
-        let update = "UPDATE stock SET count = count + $2 WHERE item = $1 AND count + $2 >= 0";
-        let updated = sqlx::query(update).bind(item).bind(count).execute(&mut *transaction).await?;
-        if updated.rows_affected() == 0 {
-            // Dropping the transaction rolls the barrier's row back too.
-            return Err(Failure::reject(format!("item {item} is sold out")));
+async fn add(item: i32, count: i32, pool: Pool, attempt: Attempt) -> Result<(), Failure> {
+    let barrier = Barrier::of(&attempt)?;
+    match pool {
+        Pool::Postgres(pool) => {
+            barrier.once(pool.acquire().await?, async |db| change(db, item, count).await).await?
         }
+        Pool::MySql(pool) => {
+            barrier.once(pool.acquire().await?, async |db| change(db, item, count).await).await?
+        }
+    };
+    Ok(())
+}
+
+/// Runs in the barrier's transaction, which a refusal rolls back.
+async fn change(db: &mut impl Connection, item: i32, count: i32) -> Result<(), Failure> {
+    db.run(&format!("UPDATE stock SET count = count + {count} WHERE item = {item}")).await?;
+    let is_sold_out = format!("SELECT 1 FROM stock WHERE item = {item} AND count < 0");
+    if db.run(&is_sold_out).await?.is_empty() {
+        return Ok(());
     }
-    Ok(transaction.commit().await?)
+    Err(Failure::reject(format!("item {item} is sold out")))
 }

@@ -1,6 +1,6 @@
 """A shop whose orders are sagas. Orders and payment are here, and the stock is in Rust.
 
-In this folder, with `pip install sqlalchemy psycopg`:
+In this folder, with `pip install sqlalchemy psycopg`, or `pymysql` for MariaDB:
 
     export ALTHING_ENGINE=postgres://shop@localhost/shop
     python checkout.py 10000            # Creates the tables, and places the orders.
@@ -16,7 +16,7 @@ import os
 import random
 import sys
 
-from sqlalchemy import Connection, create_engine, make_url
+from sqlalchemy import Connection, create_engine, inspect, make_url
 
 from althing import outbox, sagas
 from althing.sagas import Refused, Sagas, Step
@@ -29,10 +29,12 @@ TABLES = [
     "stock (item int PRIMARY KEY, count int)",
     "accounts (customer int PRIMARY KEY, balance int)",
     "payments (id serial, order_id int PRIMARY KEY)",
-    "orders (id int PRIMARY KEY, customer int, item int, count int, state text, payment int)",
 ]
+ORDERS = "orders (id int PRIMARY KEY, customer int, item int, count int, state text, payment int)"
 
-database = create_engine(make_url(os.environ["ALTHING_ENGINE"]).set("postgresql+psycopg"))
+url = make_url(os.environ["ALTHING_ENGINE"])
+driver = "mysql+pymysql" if url.drivername == "mysql" else "postgresql+psycopg"
+database = create_engine(url.set(driver))
 tasks = Tasks("checkout", lease=5)
 checkouts = Sagas()
 
@@ -45,9 +47,10 @@ def place(order: int, customer: int, item: int, count: int) -> None:
         Step(charge, refund, {"order": order, "customer": customer, "cents": count * PRICE}),
         Step(ship, body={"order": order}, inputs={"payment": 2}, pivot=True),
     ]
-    insert = "INSERT INTO orders VALUES (%s, %s, %s, %s, 'placed') ON CONFLICT DO NOTHING"
+    insert = "INSERT INTO orders VALUES (%s, %s, %s, %s, 'placed', NULL)"
     with database.begin() as db:
-        if run(db, insert, order, customer, item, count):
+        if not find(db, "SELECT 1 FROM orders WHERE id = %s", order):
+            run(db, insert, order, customer, item, count)
             checkouts.start(f"order-{order}", steps, transaction=db)
 
 
@@ -68,23 +71,25 @@ def decline(order: int) -> None:
 @tasks.task
 def charge(order: int, customer: int, cents: int) -> int | None:
     """Returns the payment's ID, also if the call is a repeated one."""
-    debit = "UPDATE accounts SET balance = balance - %s WHERE customer = %s AND balance >= %s"
-    with database.begin() as db:
-        if sagas.enter(db):
-            if not run(db, debit, cents, customer, cents):
-                raise Refused("the balance is too low")
-            run(db, "INSERT INTO payments (order_id) VALUES (%s)", order)
-        return db.exec_driver_sql("SELECT id FROM payments WHERE order_id = %s", (order,)).scalar()
+
+    def pay(db: Connection) -> int | None:
+        debit = "UPDATE accounts SET balance = balance - %s WHERE customer = %s AND balance >= %s"
+        if not run(db, debit, cents, customer, cents):
+            raise Refused("the balance is too low")
+        return find(db, "INSERT INTO payments (order_id) VALUES (%s) RETURNING id", order)
+
+    return sagas.once(database, pay)
 
 
 @tasks.task
 def refund(order: int, customer: int, cents: int) -> None:
     """Does nothing if the charge was refused."""
-    credit = "UPDATE accounts SET balance = balance + %s WHERE customer = %s"
-    with database.begin() as db:
-        if sagas.enter(db):
-            run(db, credit, cents, customer)
-            run(db, "DELETE FROM payments WHERE order_id = %s", order)
+
+    def pay_back(db: Connection) -> None:
+        run(db, "UPDATE accounts SET balance = balance + %s WHERE customer = %s", cents, customer)
+        run(db, "DELETE FROM payments WHERE order_id = %s", order)
+
+    sagas.once(database, pay_back)
 
 
 @tasks.task
@@ -98,14 +103,24 @@ def ship(order: int, payment: int) -> None:
 
 def open_shop(orders: int) -> None:
     """Creates stock and money that are too little for some of the orders."""
-    tables = [f"CREATE TABLE {it}" for it in TABLES]
-    fill = "SELECT id, id * %s FROM generate_series(1, %s) id"
+    if inspect(database).has_table("orders"):
+        return
+    kind = database.dialect.name
+    tables = [f"CREATE TABLE IF NOT EXISTS {it}" for it in TABLES]
     with database.begin() as db:
-        if db.exec_driver_sql("SELECT to_regclass('orders')").scalar() is None:
-            for statement in [*tables, *outbox.schema("postgresql"), *sagas.schema("postgresql")]:
-                run(db, statement)
-            run(db, f"INSERT INTO stock {fill}", orders // 50, ITEMS)
-            run(db, f"INSERT INTO accounts {fill}", orders // 25, CUSTOMERS)
+        for statement in [*tables, *outbox.schema(kind), *sagas.schema(kind)]:
+            run(db, statement)
+        if not find(db, "SELECT 1 FROM stock"):
+            for item in range(1, ITEMS + 1):
+                run(db, "INSERT INTO stock VALUES (%s, %s)", item, item * (orders // 50))
+            for customer in range(1, CUSTOMERS + 1):
+                run(db, "INSERT INTO accounts VALUES (%s, %s)", customer, customer * (orders // 25))
+        run(db, f"CREATE TABLE {ORDERS}")
+
+
+def find(db: Connection, query: str, *values: int) -> int | None:
+    """Returns the first value."""
+    return db.exec_driver_sql(query, values).scalar()
 
 
 def run(db: Connection, statement: str, *values: int) -> int:

@@ -92,6 +92,13 @@ def postgres_data() -> Iterator[tuple[Start, str]]:
 
 @contextmanager
 def mariadb(folder: Path) -> Iterator[str]:
+    start, url = mariadb_data(folder)
+    with start():
+        yield answering(url)
+
+
+def mariadb_data(folder: Path) -> tuple[Start, str]:
+    """Returns a way to start a server, also after a crash, and its URL."""
     program = str(folder_of("mariadb") / "mariadbd")
     port = free_port()
     options = ["--no-defaults", f"--datadir={folder}/data", f"--tmpdir={folder}"]
@@ -100,8 +107,7 @@ def mariadb(folder: Path) -> Iterator[str]:
         ["mariadb-install-db", *options, "--auth-root-authentication-method=normal"], check=True
     )
     addresses = ["--bind-address=127.0.0.1", f"--port={port}", "--socket=socket"]
-    with running([program, *options, *addresses]):
-        yield answering(f"mysql://root@127.0.0.1:{port}/test")
+    return lambda: running([program, *options, *addresses]), f"mysql://root@127.0.0.1:{port}/test"
 
 
 @contextmanager

@@ -10,11 +10,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import psycopg
 import pytest
+import sqlalchemy
 
 import servers
 from support import IS_SOAK, TESTS, eventually, running
+from test_outbox import sqlalchemy_url
 
 ORDERS = 10_000 if IS_SOAK else 400
 VICTIMS = ["orders", "coordinator", "stock", "worker", "database", "second coordinator"]
@@ -23,9 +24,14 @@ VICTIMS = ["orders", "coordinator", "stock", "worker", "database", "second coord
 class Shop(ExitStack):
     """Starts each process again when it has failed, as a service manager does."""
 
-    def __init__(self) -> None:
+    def __init__(self, kind: str, folder: Path) -> None:
         super().__init__()
-        database, self.url = self.enter_context(servers.postgres_data())
+        if kind == "postgres":
+            database, self.url = self.enter_context(servers.postgres_data())
+        else:
+            database, self.url = servers.mariadb_data(folder)
+        url = sqlalchemy_url(kind, self.url)
+        self.engine = sqlalchemy.create_engine(url, poolclass=sqlalchemy.NullPool)
         serve = [servers.COMMAND, "txn", "serve", "--listen", "127.0.0.1:0"]
         commands = {
             "orders": [sys.executable, "checkout.py", str(ORDERS)],
@@ -52,13 +58,13 @@ class Shop(ExitStack):
         for name, process in self.processes.items():
             if process.poll():
                 self.processes[name] = self.enter_context(self.starts[name]())
-        with suppress(psycopg.Error):
+        with suppress(sqlalchemy.exc.DBAPIError):
             return bool(self.column(f"count(*) FROM orders WHERE {condition}")[0] >= orders)
         return False
 
     def column(self, query: str) -> list[Any]:
-        with psycopg.connect(self.url) as database:
-            return [row[0] for row in database.execute(f"SELECT {query}".encode())]
+        with self.engine.connect() as database:
+            return list(database.exec_driver_sql(f"SELECT {query}").scalars())
 
     def sagas(self, *options: str) -> str:
         command = [servers.COMMAND, "txn", "list", "--engine", self.url, *options]
@@ -66,9 +72,10 @@ class Shop(ExitStack):
 
 
 @pytest.mark.timeout(1500)
-def test_money_and_stock_add_up() -> None:
+@pytest.mark.parametrize("database", ["postgres", "mariadb"])
+def test_money_and_stock_add_up(database: str, tmp_path: Path) -> None:
     ended = "state IN ('shipped', 'declined')"
-    with Shop() as shop:
+    with Shop(database, tmp_path) as shop:
         eventually(partial(shop.has, 1, "true"))
         victims = VICTIMS * (3 if IS_SOAK else 1)
         for count, victim in enumerate(victims):
@@ -81,14 +88,17 @@ def test_money_and_stock_add_up() -> None:
         eventually(lambda: not shop.sagas("--state", "running"))
 
         sold = "SELECT coalesce(sum(count), 0) FROM orders WHERE state = 'shipped'"
-        stock = shop.column(f"(count + ({sold} AND item = s.item)) / item::real FROM stock s")
-        assert stock == [ORDERS // 50] * 20
+        stock = shop.column(f"count + ({sold} AND item = s.item) FROM stock s ORDER BY item")
+        assert stock == [item * (ORDERS // 50) for item in range(1, 21)]
         money = f"balance + 10 * ({sold} AND customer = a.customer)"
-        assert shop.column(f"({money}) / customer::real FROM accounts a") == [ORDERS // 25] * 50
-        paid = shop.column("(id, payment) FROM orders WHERE state = 'shipped' ORDER BY id")
-        assert paid == shop.column("(order_id, id) FROM payments ORDER BY order_id")
+        accounts = shop.column(f"{money} FROM accounts a ORDER BY customer")
+        assert accounts == [customer * (ORDERS // 25) for customer in range(1, 51)]
+        paid = shop.column(
+            "concat(id, ' ', payment) FROM orders WHERE state = 'shipped' ORDER BY id"
+        )
+        assert paid == shop.column("concat(order_id, ' ', id) FROM payments ORDER BY order_id")
         states = "CASE state WHEN 'shipped' THEN 'done' ELSE 'undone' END"
-        expected = shop.column(f"'order-' || id || '\t' || {states} FROM orders")
+        expected = shop.column(f"concat('order-', id, '\t', {states}) FROM orders")
         assert sorted(shop.sagas().splitlines()) == sorted(expected)
         undone = shop.sagas("--state", "undone", "-o", "json")
         assert all(it in undone for it in ["sold out", "too low", "no carrier"])
