@@ -17,6 +17,7 @@
 //!   random suffix follow, which distinguish sagas that reuse an ID.
 //! - `althing-branch`: the index of the step or reservation.
 //! - `althing-operation`: `do`, `undo`, `confirm` or `cancel`.
+//! - `idempotency-key`: these three, joined by `/`. It is also the ID of a task.
 //!
 //! The HTTP status is the response:
 //!
@@ -36,13 +37,17 @@
 //! `confirm` or `cancel`.
 
 pub use althing_tasks::services::{
-    Action, Coordinator, FailingCall, Intervention, Operation, Plan, Repair, Reservation,
-    STARTS_QUEUE, Saga, Status, Step, TURNS_QUEUE, Transaction, Workflow,
+    Action, Awaited, Coordinator, FailingCall, Intervention, Operation, Plan, Repair, Repaired,
+    Reply, Reservation, STARTS_QUEUE, Saga, Status, Step, TURNS_QUEUE, Transaction, WaitingCall,
+    Workflow,
 };
 
 // Only the command and Python need these.
 #[doc(hidden)]
-pub use althing_tasks::services::{Census, SentStarts, TRACE_HEADERS, shown_body, without_secrets};
+pub use althing_tasks::services::{
+    Census, SentStarts, TRACE_HEADERS, Targets, entry_without_secrets, shown_body,
+    strip_address_prefix, without_secrets,
+};
 
 // A type alias would break `use Work::*`.
 #[doc(hidden)]

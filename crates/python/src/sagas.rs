@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use althing::services::{Coordinator, Plan, STARTS_QUEUE, SentStarts};
+use althing::services::{Coordinator, Plan, Reply, STARTS_QUEUE, SentStarts};
 use pyo3::prelude::*;
 
 use crate::call::Call;
@@ -47,6 +47,17 @@ impl Sagas {
             let status = Coordinator::with_sent(&it, sent).wait(&id, limit).await?;
             Ok(status.map(|it| it.outcome_to_json()))
         })
+    }
+
+    fn answer(
+        &self,
+        py: Python<'_>,
+        engine: &Connection,
+        key: String,
+        reply: &str,
+    ) -> PyResult<Call> {
+        let reply = Reply::from_json(reply).map_err(raise)?;
+        engine.finishing(py, async move |it| Coordinator::new(&it).answer(&key, reply).await)
     }
 
     fn cancel(&self, py: Python<'_>, engine: &Connection, id: String) -> PyResult<Call> {

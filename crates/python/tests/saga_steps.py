@@ -1,5 +1,6 @@
 """The steps of `test_sagas.py`."""
 
+import os
 from decimal import Decimal
 from typing import NewType
 
@@ -7,7 +8,7 @@ from althing.sagas import Refused
 from althing.tasks import Tasks, current
 
 Money = NewType("Money", Decimal)
-tasks = Tasks("steps", attempts=1)
+tasks = Tasks("steps", attempts=1, lease=4)
 failed: set[str] = set()
 
 
@@ -31,3 +32,18 @@ async def check(number: int, limit: int) -> str:
 @tasks.task
 def add_fee(price: Money) -> list[Decimal]:
     return [price, price + Decimal("12345678901234567.01")]
+
+
+@tasks.task(attempts=3)
+def crash() -> None:
+    os._exit(1)
+
+
+@tasks.task
+def name_call() -> None:
+    """Fails once after its work, as when the answer of a gateway is lost."""
+    with open(os.environ["KEYS"], "a+") as keys:
+        is_first = keys.tell() == 0
+        print(current().id, file=keys)
+    if is_first:
+        raise TimeoutError

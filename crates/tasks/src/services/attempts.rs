@@ -1,12 +1,13 @@
 //! The rules for the attempts at a call, which URLs and tasks share.
 
+use std::ops::Not;
 use std::time::Duration;
 
 use althing_work::queue::rules::backoff_after_attempt;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::address::is_task;
+use super::address::{is_task, is_wait};
 use super::machines::Call;
 use super::record::{Record, unix_time};
 use super::{FailingCall, Operation, body};
@@ -21,25 +22,35 @@ const REASON_BYTES_MAX: usize = 1000;
 /// results are under [`RESULT_BYTES_MAX`].
 const RESULTS_BYTES_MAX: usize = 4 * RESULT_BYTES_MAX;
 
-/// The state of a call that has failed, or that waits for a task.
+/// The state of a call that has failed, or that waits for a task, a callback or a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Attempts {
     pub(super) call: Call,
     failures: u32,
     /// The number of its latest message, if it is a task.
     pub(super) serial: u32,
-    /// Whether it waits for a task's reply, and not for its next attempt.
+    /// Whether it waits for its answer, and not for its next attempt.
     pub(super) is_sent: bool,
     /// The end of that wait, in Unix milliseconds.
     until: u64,
+    /// Whether its service has promised a callback.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(super) is_accepted: bool,
+    /// Whether an attempt has passed its time limit, and so can still run.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(super) was_overdue: bool,
 }
 
 /// What has become of an attempt.
 #[derive(Clone, Debug)]
 pub(super) enum AttemptEvent {
     Answered(StepAnswer),
-    /// The task is in its queue.
+    /// It has failed, and the service asks for this pause.
+    Deferred(String, Duration),
+    /// The task is in its queue, or the wait has begun.
     Sent,
+    /// The service answers through a callback.
+    Accepted,
     /// The time limit has passed.
     Overdue {
         is_queued: bool,
@@ -53,6 +64,7 @@ impl Attempts {
 
     /// Makes the next attempt due now.
     pub(super) const fn make_due(&mut self) {
+        self.is_accepted = false;
         self.is_sent = false;
         self.until = 0;
     }
@@ -64,7 +76,15 @@ impl Attempts {
 
 impl Record {
     pub(super) fn attempts_for(&self, call: Call) -> Attempts {
-        let first = Attempts { call, failures: 0, serial: 0, is_sent: false, until: 0 };
+        let first = Attempts {
+            call,
+            failures: 0,
+            serial: 0,
+            is_sent: false,
+            until: 0,
+            is_accepted: false,
+            was_overdue: false,
+        };
         self.attempts.iter().copied().find(|attempts| attempts.call == call).unwrap_or(first)
     }
 
@@ -76,12 +96,20 @@ impl Record {
             return false;
         }
 
-        let timeout = self.branches()[number].timeout(operation);
+        let branch = &self.branches()[number];
+        let callback_time = branch.callback_time().unwrap_or_default();
+        let timeout = branch.timeout(operation);
         let is_latest = self.attempts_for(call) == seen;
         let is_slow = matches!(event, AttemptEvent::Overdue { .. });
         let is_queued = matches!(event, AttemptEvent::Overdue { is_queued: true });
 
-        if !matches!(event, AttemptEvent::Answered(StepAnswer::Refused(_))) {
+        let least_pause = match event {
+            AttemptEvent::Deferred(_, pause) => pause,
+            _ => Duration::ZERO,
+        };
+
+        if !matches!(event, AttemptEvent::Answered(StepAnswer::Refused(_)) | AttemptEvent::Accepted)
+        {
             self.note_unanswered(call);
         }
 
@@ -97,8 +125,10 @@ impl Record {
             AttemptEvent::Answered(StepAnswer::Refused(reason)) if self.is_refusable(call) => {
                 Ok(Some(shorten_reason(&reason)))
             }
-            AttemptEvent::Answered(StepAnswer::Refused(error) | StepAnswer::Failed(error)) => {
-                Err(error)
+            AttemptEvent::Answered(StepAnswer::Refused(error) | StepAnswer::Failed(error))
+            | AttemptEvent::Deferred(error, _) => Err(error),
+            AttemptEvent::Overdue { .. } if seen.is_accepted => {
+                Err(format!("no callback within {callback_time:?}"))
             }
             AttemptEvent::Overdue { .. } if is_queued => {
                 Err(format!("no worker has finished the task within {timeout:?}"))
@@ -109,6 +139,7 @@ impl Record {
                 return true;
             }
             AttemptEvent::Sent => return false,
+            AttemptEvent::Accepted => return self.await_callback(call, callback_time),
         };
 
         match answer {
@@ -119,7 +150,9 @@ impl Record {
             Err(error) if is_latest => {
                 // With the same number, the queue drops a second message while the first waits.
                 let serial = seen.serial.wrapping_add((!is_queued).into());
-                self.record_failure(Attempts { serial, ..seen }, shorten_reason(&error), is_slow);
+                let attempts =
+                    Attempts { serial, was_overdue: seen.was_overdue || is_slow, ..seen };
+                self.record_failure(attempts, shorten_reason(&error), least_pause);
             }
             Err(_) => return false,
         }
@@ -160,12 +193,34 @@ impl Record {
         self.attempts.iter().any(|attempts| attempts.failures > 0)
     }
 
+    /// Ends the pauses between attempts. A wait for a time or for a callback goes on.
+    pub(super) fn end_pauses(&mut self) {
+        for mut attempts in self.attempts.clone() {
+            if !attempts.is_accepted && !self.address(attempts.call).is_some_and(is_wait) {
+                attempts.make_due();
+                self.set_attempts(attempts);
+            }
+        }
+    }
+
     /// Prepares a call for a new address. A task at the old one is withdrawn by the next turn.
     pub(super) fn abandon_attempt(&mut self, call: Call) {
-        let attempts = self.attempts_for(call);
+        let mut attempts = self.attempts_for(call);
         let task = self.address(call).filter(|address| is_task(address)).map(str::to_owned);
         self.abandoned.extend(task.map(|task| (task, attempts)));
+        attempts.make_due();
         self.set_attempts(Attempts { serial: attempts.serial.wrapping_add(1), ..attempts });
+    }
+
+    /// Notes the tasks among these calls that are no longer due. A turn can have sent one without
+    /// having stored that.
+    pub(super) fn abandon_tasks(&mut self, formerly_due: &[Call]) {
+        let due = self.due_calls();
+        for call in formerly_due.iter().filter(|call| !due.contains(call)) {
+            if self.address(*call).is_some_and(is_task) {
+                self.set_attempts(self.attempts_for(*call));
+            }
+        }
     }
 
     /// Removes the attempts that no longer count, and returns each with its address.
@@ -184,22 +239,40 @@ impl Record {
         self.attempts.push(attempts);
     }
 
+    /// Returns whether that wait is new.
+    fn await_callback(&mut self, call: Call, time: Duration) -> bool {
+        let attempts = self.attempts_for(call);
+        if !attempts.is_accepted {
+            self.set_attempts(Attempts {
+                is_sent: true,
+                is_accepted: true,
+                ..attempts.with_wait(time)
+            });
+        }
+        !attempts.is_accepted
+    }
+
     /// Records a failed attempt. After the last one, the saga rolls back.
-    fn record_failure(&mut self, attempts: Attempts, error: String, is_slow: bool) {
+    fn record_failure(&mut self, attempts: Attempts, error: String, least_pause: Duration) {
         let call @ (operation, branch) = attempts.call;
         let failures = attempts.failures.saturating_add(1);
         let rules = &self.branches()[branch];
-        let pause = backoff_after_attempt(rules.backoff(), failures);
+        let pause = backoff_after_attempt(rules.backoff(), failures).max(least_pause);
         let is_last =
             operation == Operation::Do && rules.attempts.is_some_and(|limit| failures >= limit);
 
-        self.set_attempts(Attempts { failures, is_sent: false, ..attempts.with_wait(pause) });
+        self.set_attempts(Attempts {
+            failures,
+            is_sent: false,
+            is_accepted: false,
+            ..attempts.with_wait(pause)
+        });
         if is_last {
             let reason = format!("step {branch} has failed in attempt {failures}: {error}");
             return self.roll_back(reason);
         }
 
-        let is_lasting = is_slow
+        let is_lasting = attempts.was_overdue
             || failures >= FAILURE_REPORT_THRESHOLDS.0
             || pause >= FAILURE_REPORT_THRESHOLDS.1;
         if let Some(reported) = self.trouble.iter_mut().find(|failing| failing.call() == call) {

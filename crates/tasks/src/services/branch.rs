@@ -8,7 +8,7 @@ use althing_work::queue::Message;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::address::{Address, is_task};
+use super::address::{Address, is_task, is_url, is_wait};
 use super::headers::Headers;
 use super::{Operation, body};
 
@@ -47,6 +47,18 @@ pub(super) struct Branch {
     /// Whether it cannot be undone, and so decides the saga.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) pivot: bool,
+    /// The HTTP statuses besides 409 that refuse `do`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) refusals: Vec<u16>,
+    /// How long a service that has accepted a call may take to answer it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) callback_seconds: Option<f64>,
+    /// By which a client that runs again finds its reservation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) name: Option<String>,
+    /// Only in the store: the body is under [another key](super::bodies).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) stored_apart: bool,
 }
 
 impl Branch {
@@ -59,7 +71,7 @@ impl Branch {
         }
     }
 
-    pub(super) fn addresses(&self) -> impl Iterator<Item = (Operation, &str)> {
+    pub(super) fn addresses(&self) -> impl DoubleEndedIterator<Item = (Operation, &str)> {
         Operation::ALL
             .into_iter()
             .filter_map(|operation| Some((operation, self.address(operation)?)))
@@ -79,15 +91,23 @@ impl Branch {
     }
 
     pub(super) fn has_url(&self) -> bool {
-        self.addresses().any(|(_, address)| !is_task(address))
+        self.addresses().any(|(_, address)| is_url(address))
     }
 
     pub(super) fn timeout(&self, operation: Operation) -> Duration {
+        let wait = self.address(operation).filter(|address| is_wait(address));
+        if let Some(Ok(Address::Wait(time))) = wait.map(Address::parse) {
+            return time;
+        }
         match self.timeout_seconds {
             Some(seconds) => duration_from_seconds(seconds),
             None if self.address(operation).is_some_and(is_task) => TASK_TIMEOUT,
             None => HTTP_TIMEOUT,
         }
+    }
+
+    pub(super) fn callback_time(&self) -> Option<Duration> {
+        self.callback_seconds.map(duration_from_seconds)
     }
 
     pub(super) fn backoff(&self) -> (Duration, Duration) {
@@ -113,7 +133,8 @@ impl Branch {
     fn describe_defect(&self) -> Option<&'static str> {
         let is_time = |seconds: f64| (0.001..=Message::DELAY_MAX.as_secs_f64()).contains(&seconds);
         let (first, longest) = self.backoff_seconds.unwrap_or(DEFAULT_BACKOFF_SECONDS);
-        if !self.timeout_seconds.into_iter().chain([first, longest]).all(is_time) {
+        let limits = [self.timeout_seconds, self.callback_seconds].into_iter().flatten();
+        if !limits.chain([first, longest]).all(is_time) {
             return Some("needs times from 1 ms to 366 days");
         }
 
@@ -125,6 +146,25 @@ impl Branch {
         }
         if !self.headers.is_empty() && !self.has_url() {
             return Some("is a task, which takes no headers; put the values in its body");
+        }
+
+        if !self.refusals.iter().all(|status| (300..600).contains(status)) {
+            return Some("needs statuses from 300 to 599 as its refusals");
+        }
+        if !self.refusals.is_empty() && !self.action.as_deref().is_some_and(is_url) {
+            return Some("has refusals, which only the URL of a step can give");
+        }
+        if self.stored_apart {
+            return Some("has the unknown field `stored_apart`");
+        }
+
+        let mut waits = self.addresses().filter(|(_, address)| is_wait(address));
+        if let Some((operation, _)) = waits.next_back()
+            && (operation != Operation::Do
+                || self.undo.is_some()
+                || self.callback_seconds.is_some())
+        {
+            return Some("waits, so it must be a step without `undo` and `callback_seconds`");
         }
 
         if !self.has_task() && self.inputs.is_empty() {

@@ -2,26 +2,25 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use althing_client::{AsClient, Client};
 use althing_engine_api::engine::Kind;
+use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind, clock};
 use althing_macros::compile_once;
 use tokio::sync::Notify;
 
-use super::body::invalid_json_error;
 use super::branch::Branch;
+use super::keeper::Keeper;
+use super::machines::Call;
+use super::peers::{Generation, Payload};
 use super::post::BatchSender;
-use super::record::{self, Record};
-use super::store::{OPEN_PREFIX, Store};
+use super::record::Record;
+use super::store::{OPEN_PREFIX, Store, StoredRecord};
 use super::waiting::Waiters;
-use super::{
-    Operation, Plan, Reservation, Saga, SentStarts, Status, check_id, id_in_use_error,
-    unknown_transaction_error,
-};
-use crate::tasks::step::new_turn_id;
+use super::withdrawal::withdraw_tasks;
+use super::{Plan, Saga, SentStarts, Status, check_id, id_in_use_error, unknown_transaction_error};
 
 /// How long cancelling waits for a saga that this client has sent through an outbox.
 const CANCEL_WAIT_FOR_RELAY: Duration = Duration::from_secs(10);
@@ -57,9 +56,20 @@ pub(super) struct CoordinatorState {
     pub(super) waiters: Waiters,
     pub(super) sent: SentStarts,
     pub(super) retry_now: Notify,
-    /// Whether a coordinator of a version without the archive runs. It would run an archived saga
-    /// again if its client repeats the submission.
-    pub(super) has_older_peer: AtomicBool,
+    pub(super) keeper: Keeper,
+    pub(super) payload: Mutex<Payload>,
+    /// That of the oldest coordinator, as a running one has last seen it.
+    pub(super) peers: Mutex<Generation>,
+}
+
+impl CoordinatorState {
+    pub(super) fn oldest_peer(&self) -> Generation {
+        *self.peers.lock()
+    }
+
+    pub(super) fn may_archive(&self, record: &Record) -> bool {
+        !record.stays && self.oldest_peer() > Generation::WithoutArchive
+    }
 }
 
 impl Coordinator {
@@ -79,7 +89,9 @@ impl Coordinator {
             post: BatchSender::new(client),
             waiters: Waiters::default(),
             retry_now: Notify::new(),
-            has_older_peer: AtomicBool::new(false),
+            keeper: Keeper::default(),
+            payload: Mutex::default(),
+            peers: Mutex::default(),
         }))
     }
 
@@ -141,66 +153,6 @@ impl Coordinator {
         timeout: Option<Duration>,
     ) -> Result<(), Error> {
         self.start(id, timeout.into_iter().fold(Plan::from_json(json)?, Plan::undo_after)).await
-    }
-
-    /// Begins a TCC (try-confirm-cancel) transaction. Never reuse its ID: services remember the
-    /// calls made under it, even after the coordinator has deleted the transaction.
-    ///
-    /// The transaction is cancelled if it is not confirmed within `timeout`.
-    ///
-    /// # Errors
-    /// The ID is invalid or belongs to a saga, or the engine is unreachable.
-    #[compile_once]
-    pub async fn begin(&self, id: &str, timeout: Duration) -> Result<(), Error> {
-        self.create(id, Record::new(record::Kind::Tcc, Some(timeout.as_secs()))).await.map(drop)
-    }
-
-    /// Registers a reservation and returns its branch number. Send the `try` request to the service
-    /// only after this succeeds.
-    ///
-    /// # Errors
-    /// The transaction is already decided ([`ErrorKind::Aborted`]), does not exist, or would exceed
-    /// 512 KiB. If the engine does not respond, the reservation may have been registered.
-    pub async fn reserve(&self, id: &str, reservation: Reservation) -> Result<usize, Error> {
-        self.reserve_json(id, &serde_json::to_string(&reservation).map_err(invalid_json_error)?)
-            .await
-    }
-
-    /// Registers a [`Reservation`] given as JSON. Numbers in its body reach the service unchanged.
-    /// It can also have `headers`, `timeout_seconds` and `backoff_seconds`.
-    ///
-    /// # Errors
-    /// As [`Coordinator::reserve`], and [`ErrorKind::Input`] for invalid JSON.
-    #[compile_once]
-    pub async fn reserve_json(&self, id: &str, json: &str) -> Result<usize, Error> {
-        let mut branch: Branch = serde_json::from_str(json).map_err(invalid_json_error)?;
-        let is_step = branch.pivot
-            || branch.after.is_some()
-            || branch.attempts.is_some()
-            || !branch.inputs.is_empty();
-        let operations = branch.addresses().map(|(operation, _)| operation);
-        if is_step || operations.ne([Operation::Confirm, Operation::Cancel]) {
-            return Err(Error::new(ErrorKind::Input, "a reservation needs `confirm` and `cancel`")
-                .with_hint(
-                    "only a step has `do`, `undo`, `after`, `inputs`, `attempts` or `pivot`",
-                ));
-        }
-
-        branch.normalize("the reservation")?;
-        self.require_queues_for_tasks(std::slice::from_ref(&branch)).await?;
-        self.update(id, |record| record.reserve(branch.clone()))
-            .await?
-            .ok_or_else(|| unknown_transaction_error(id))
-    }
-
-    /// Confirms all reservations.
-    ///
-    /// # Errors
-    /// The transaction is already cancelled ([`ErrorKind::Aborted`]) or does not exist, or the
-    /// engine is unreachable.
-    #[compile_once]
-    pub async fn confirm(&self, id: &str) -> Result<(), Error> {
-        self.update(id, Record::confirm).await?.ok_or_else(|| unknown_transaction_error(id))
     }
 
     /// Cancels all reservations, or undoes the steps of a saga.
@@ -270,28 +222,37 @@ impl Coordinator {
 
     pub(super) async fn start_saga_run(&self, id: &str, plan: Plan) -> Result<String, Error> {
         self.0.sent.remove(id);
-        self.create(id, plan.with_current_trace().into_record()?).await
+        let record = plan.with_current_trace().into_record()?;
+        let earlier = self.create(id, &record).await?;
+        Ok(earlier.unwrap_or(record).run)
     }
 
-    /// Returns the [`Record::run`] of the transaction that has the ID now.
-    pub(super) async fn create(&self, id: &str, record: Record) -> Result<String, Error> {
+    /// Returns the earlier record, if this request repeats another.
+    pub(super) async fn create(&self, id: &str, record: &Record) -> Result<Option<Record>, Error> {
         check_id(id)?;
         self.require_queues_for_tasks(&record.steps).await?;
 
-        let wake = || self.0.post.try_send_turn(id, record.turn.as_deref());
-        while !self.0.store.create(id, &record, wake()).await? {
+        loop {
+            let place = self.0.find_place();
+            let message = record.turn_message(id).filter(|_| place.is_none());
+            let wake = self.0.post.try_send_turn(message);
+            if let Some(stored) = self.0.store.create(id, record, wake).await? {
+                if let Some(place) = place {
+                    place.take_turn(id, stored);
+                }
+                return Ok(None);
+            }
+
             let Some(found) = self.0.store.load(id).await? else { continue };
             // A client that missed the response retries, so an identical request succeeds.
             if found.record.fingerprint() == record.fingerprint() {
-                return Ok(found.record.run);
+                return Ok(Some(found.record));
             }
             return Err(id_in_use_error(id));
         }
-
-        Ok(record.run)
     }
 
-    /// Changes a record by compare-and-swap, and sends its new turn if it has one. Returns `None`
+    /// Changes a record by compare-and-swap, and [follows that up](Self::follow_up). Returns `None`
     /// if it does not exist.
     pub(super) async fn update<T>(
         &self,
@@ -301,25 +262,53 @@ impl Coordinator {
         while let Some(mut stored) = self.0.store.load(id).await? {
             let before = stored.record.clone();
             let output = change(&mut stored.record)?;
-
             if stored.record.encode() == before.encode() {
                 return Ok(Some(output));
             }
 
-            if stored.record.certain_outcome() != before.certain_outcome() {
-                stored.record.turn = Some(new_turn_id());
-            }
-
-            if self.0.store.save(id, &stored).await?.is_some() {
-                let turn = stored.record.turn.filter(|turn| Some(turn) != before.turn.as_ref());
-                self.0.post.try_send_turn(id, turn.as_deref()).await;
+            if self.save_change(id, &before, &mut stored).await? {
+                self.follow_up(id, &before, stored).await;
                 return Ok(Some(output));
             }
         }
         Ok(None)
     }
 
-    async fn require_queues_for_tasks(&self, branches: &[Branch]) -> Result<(), Error> {
+    /// Stores what a client has changed. Returns `false` after another's change.
+    pub(super) async fn save_change(
+        &self,
+        id: &str,
+        before: &Record,
+        stored: &mut StoredRecord,
+    ) -> Result<bool, Error> {
+        if stored.record.certain_outcome() != before.certain_outcome() {
+            stored.record.renew_turn();
+        }
+        stored.record.abandon_tasks(&before.due_calls());
+
+        let revision = self.0.store.save(id, stored).await?;
+        if let Some(revision) = revision {
+            stored.set_revision(revision);
+        }
+        Ok(revision.is_some())
+    }
+
+    /// Withdraws the tasks that a stored change has abandoned, and starts its new turn if it has
+    /// one. Returns the calls whose tasks can still wait.
+    pub(super) async fn follow_up(
+        &self,
+        id: &str,
+        before: &Record,
+        stored: StoredRecord,
+    ) -> Vec<Call> {
+        let remaining = withdraw_tasks(&self.0.client, id, &mut stored.record.clone()).await;
+        if stored.record.turn != before.turn {
+            self.0.start_turn(id, stored).await;
+        }
+        remaining
+    }
+
+    pub(super) async fn require_queues_for_tasks(&self, branches: &[Branch]) -> Result<(), Error> {
         if branches.iter().any(Branch::has_task) {
             self.0.client.queues().await?;
         }

@@ -4,45 +4,61 @@
 
 mod address;
 mod attempts;
+mod bodies;
 mod body;
 mod branch;
+mod callback;
 mod census;
 mod coordinator;
+mod gate;
 mod headers;
 mod http;
+mod keeper;
 mod listing;
 mod machines;
 mod metrics;
+mod parking;
+mod peers;
 mod pivot;
 mod plan;
 mod post;
+mod proxy;
 mod record;
 mod repair;
 mod request;
+mod reservations;
+mod secrets;
 mod serving;
 mod starts;
 mod state;
 mod status;
 mod store;
 mod sweep;
+mod targets;
 mod task_call;
 mod turn;
 mod waiting;
+mod withdrawal;
 
 #[doc(hidden)]
-pub use address::without_secrets;
+pub use address::{strip_address_prefix, without_secrets};
 use althing_engine_api::{Error, ErrorKind};
+pub use callback::Reply;
 #[doc(hidden)]
 pub use census::Census;
 pub use coordinator::Coordinator;
 #[doc(hidden)]
 pub use headers::TRACE_HEADERS;
 pub use plan::{Action, Plan};
-pub use repair::{Intervention, Repair};
+pub use repair::{Intervention, Repair, Repaired};
+#[doc(hidden)]
+pub use secrets::entry_without_secrets;
 #[doc(hidden)]
 pub use starts::{SentStarts, shown_body};
 pub use state::{FailingCall, Operation, Reservation, Saga, Step, Transaction, Workflow};
-pub use status::Status;
+pub use status::{Awaited, Status, WaitingCall};
+#[doc(hidden)]
+pub use targets::Targets;
 
 /// The queue whose messages start sagas. Their bodies have the steps' headers, which are secret.
 pub const STARTS_QUEUE: &str = "althing.saga-starts";

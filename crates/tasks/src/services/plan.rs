@@ -34,6 +34,8 @@ const STEPS_MAX: usize = 1_000;
 #[must_use = "pass it to `Coordinator::start`"]
 pub struct Plan {
     pub(super) definition: PlanJson,
+    /// Unlike the JSON form, it has the fractions of a second.
+    time_limit: Option<Duration>,
     mistake: Option<Error>,
 }
 
@@ -88,9 +90,10 @@ impl Plan {
         self
     }
 
-    /// Undoes the saga if it has not completed within this time, in whole seconds.
+    /// Undoes the saga if it has not completed within this time, which is at least a second.
     pub const fn undo_after(mut self, time: Duration) -> Self {
         self.definition.timeout_seconds = Some(time.as_secs());
+        self.time_limit = Some(time);
         self
     }
 
@@ -128,6 +131,11 @@ impl Plan {
             if step.action.is_none() || step.confirm.is_some() || step.cancel.is_some() {
                 return Err(input_error(format!("step {number} needs `do`, and can have `undo`")));
             }
+            if step.name.is_some() {
+                return Err(input_error(format!(
+                    "step {number} has a `name`, which only a reservation takes"
+                )));
+            }
             step.normalize(&format!("step {number}"))?;
             if step.has_url() {
                 step.headers.add_defaults(&headers);
@@ -136,7 +144,8 @@ impl Plan {
 
         check_inputs(&steps)?;
         check_pivot(&steps)?;
-        Ok(Record { steps, trace, ..Record::new(Kind::Saga, timeout_seconds) })
+        let time_limit = self.time_limit.or_else(|| timeout_seconds.map(Duration::from_secs));
+        Ok(Record { steps, trace, ..Record::new(Kind::Saga, time_limit) })
     }
 
     pub(super) fn with_trace_of(self, message: &Message) -> Self {
@@ -147,7 +156,7 @@ impl Plan {
 
 impl From<PlanJson> for Plan {
     fn from(definition: PlanJson) -> Self {
-        Self { definition, mistake: None }
+        Self { definition, ..Self::default() }
     }
 }
 
@@ -174,6 +183,11 @@ impl Action {
         let body = format::arguments_as_json(task);
         let body = body.and_then(|json| RawValue::from_string(json).map_err(invalid_json_error));
         Self::new(address::task_address(queue, T::NAME)).with_body(body)
+    }
+
+    /// Returns a step that calls nothing, and is done after this time.
+    pub fn wait(time: Duration) -> Self {
+        Self::new(address::wait_address(time))
     }
 
     /// Sets the address that compensates for the step. Without one, a rollback passes over it.
@@ -233,6 +247,17 @@ impl Action {
         })
     }
 
+    /// Names the HTTP statuses that refuse the step, besides 409.
+    pub fn refusals(self, statuses: impl IntoIterator<Item = u16>) -> Self {
+        self.with_change(|branch| branch.refusals = statuses.into_iter().collect())
+    }
+
+    /// Lets the service [answer](super::Coordinator::answer) later, within this time. A URL then
+    /// responds with 202, and the task of `do` just returns.
+    pub fn callback(self, time: Duration) -> Self {
+        self.with_change(|branch| branch.callback_seconds = Some(time.as_secs_f64()))
+    }
+
     fn with_body(self, body: Result<Box<RawValue>, Error>) -> Self {
         Self(self.0.and_then(|step| Ok(Branch { body: body?, ..step })))
     }
@@ -254,6 +279,14 @@ fn check_inputs(steps: &[Branch]) -> Result<(), Error> {
                 "step {number} takes the result of step {source}, but does not wait for it"
             );
             return Err(input_error(message).with_hint("count the steps from 0, and check `after`"));
+        }
+
+        let is_wait =
+            |source: &&usize| steps[**source].action.as_deref().is_some_and(address::is_wait);
+        if let Some(source) = step.inputs.values().find(is_wait) {
+            return Err(input_error(format!(
+                "step {source} only waits, and has no result for step {number}"
+            )));
         }
     }
     Ok(())

@@ -37,17 +37,14 @@ impl BatchSender {
         self.batcher(queue).submit(message, bytes).await
     }
 
-    /// Sends the message of a turn, unless the queue has it.
-    pub(super) async fn send_turn(&self, id: &str, turn: &str) -> Result<(), Error> {
-        self.send(TURNS_QUEUE, Message::new(id).id(turn)).await
-    }
-
-    /// Like [`Self::send_turn`]. The record is stored, so a failure only delays it until the sweep.
-    pub(super) async fn try_send_turn(&self, id: &str, turn: Option<&str>) {
-        if let Some(turn) = turn
-            && let Ok(Err(error)) = timeout(SEND_TURN_TIMEOUT, self.send_turn(id, turn)).await
+    /// Sends the message of a turn, unless the queue has it. The record is stored, so a failure
+    /// only delays it until the sweep.
+    pub(super) async fn try_send_turn(&self, message: Option<Message>) {
+        if let Some(message) = message
+            && let Ok(Err(error)) =
+                timeout(SEND_TURN_TIMEOUT, self.send(TURNS_QUEUE, message)).await
         {
-            logging::debug!(%error, transaction = id, "cannot wake a coordinator");
+            logging::debug!(%error, "cannot wake a coordinator");
         }
     }
 

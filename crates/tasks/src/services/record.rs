@@ -6,6 +6,7 @@ use std::ops::Not;
 use std::time::{Duration, UNIX_EPOCH};
 
 use althing_engine_api::{Error, ErrorKind, clock};
+use althing_work::queue::Message;
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -24,7 +25,8 @@ const RECORD_BYTES_MAX: usize = 512 << 10;
 
 /// One struct has the fields of both kinds, because serde keeps no JSON text in a tagged enum.
 ///
-/// Earlier versions read the fields up to `trouble`, and drop the others when they write.
+/// 595b72c4 reads the fields up to `trouble`, and 53f0baca those up to `ended`. Both drop the others
+/// when they write.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) kind: Kind,
@@ -82,6 +84,16 @@ pub(super) struct Record {
     pub(super) submitted: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ended: Option<u64>,
+
+    /// The exact deadline. `deadline` is rounded up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) deadline_ms: Option<u64>,
+    /// The key of the turn's message, while it is [parked](super::parking).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) lane: Option<String>,
+    /// The number of reservations that it had when its client began it again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) earlier_reservations: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,22 +105,31 @@ pub(super) enum Kind {
 }
 
 impl Record {
-    pub(super) fn new(kind: Kind, timeout_seconds: Option<u64>) -> Self {
-        let began = unix_time().as_secs();
-        let deadline = timeout_seconds.map(|seconds| began.saturating_add(seconds.max(1)));
+    pub(super) fn new(kind: Kind, time_limit: Option<Duration>) -> Self {
+        let now = unix_time();
+        let end = time_limit.map(|limit| now.saturating_add(limit.max(Duration::from_secs(1))));
+        let deadline_ms = end.map(|end| u64::try_from(end.as_millis()).unwrap_or(u64::MAX));
+        let deadline = deadline_ms.map(|millis| millis.div_ceil(1000));
+        let began = now.as_secs();
+
         let run = match kind {
             Kind::Saga => format!("{:08x}", rand::random::<u32>()),
             Kind::Tcc => String::new(),
         };
-        Self { kind, run, began, deadline, turn: Some(new_turn_id()), ..Self::default() }
+        Self {
+            kind,
+            run,
+            began,
+            deadline,
+            deadline_ms,
+            turn: Some(new_turn_id()),
+            ..Self::default()
+        }
     }
 
     pub(super) fn decode(id: &str, stored: &[u8]) -> Result<Self, Error> {
-        let mut record =
-            serde_json::from_slice(stored).and_then(Self::validated).map_err(|error| {
-                let message = format!("the stored state of transaction {id} is invalid");
-                Error::new(ErrorKind::Server, message).with_source(error)
-            })?;
+        let decoded = serde_json::from_slice(stored).and_then(Self::validated);
+        let mut record = decoded.map_err(|error| undecodable_error(id, error))?;
         record.stays |= record.turn.is_none();
         Ok(record)
     }
@@ -143,6 +164,30 @@ impl Record {
         if self.run.is_empty() { id.to_owned() } else { format!("{id}.{}", self.run) }
     }
 
+    /// Returns the key that all attempts at a call share. It also names the call's row in a barrier.
+    pub(super) fn call_key(&self, id: &str, (operation, number): Call) -> String {
+        format!("{}/{number}/{operation}", self.transaction_header_value(id))
+    }
+
+    /// Names a new turn, which outdates the holder of the last.
+    pub(super) fn renew_turn(&mut self) {
+        self.turn = Some(new_turn_id());
+        self.lane = None;
+    }
+
+    /// Returns the message of its turn.
+    pub(super) fn turn_message(&self, id: &str) -> Option<Message> {
+        let mut message = Message::new(id).id(self.turn.as_ref()?);
+        message.key.clone_from(&self.lane);
+        Some(message)
+    }
+
+    /// Returns the Unix time at which a turn next has something to do.
+    pub(super) fn wake_time(&self) -> Duration {
+        let calls = self.due_calls().into_iter().map(|call| self.attempts_for(call).wait_end());
+        calls.chain(self.effective_deadline()).min().unwrap_or(Duration::MAX)
+    }
+
     /// Identifies the request that has created it. A repeated one can have newer headers.
     pub(super) fn fingerprint(&self) -> u64 {
         self.submitted.unwrap_or_else(|| {
@@ -173,27 +218,16 @@ impl Record {
 
     /// Returns the deadline, if it can still cancel the transaction.
     pub(super) fn effective_deadline(&self) -> Option<Duration> {
-        let deadline = Duration::from_secs(self.deadline?);
+        let deadline = self.exact_deadline()?;
         (self.certain_outcome().is_none() && self.reached_pivot().is_none()).then_some(deadline)
     }
 
     pub(super) fn is_past_deadline(&self) -> bool {
-        self.deadline.is_some_and(|deadline| deadline <= unix_time().as_secs())
+        self.exact_deadline().is_some_and(|deadline| deadline <= unix_time())
     }
 
     pub(super) fn has_expired(&self) -> bool {
         self.is_past_deadline() && self.effective_deadline().is_some()
-    }
-
-    /// Registers a reservation and returns its branch number.
-    pub(super) fn reserve(&mut self, reservation: Branch) -> Result<usize, Error> {
-        if self.kind == Kind::Saga || self.is_confirmed.is_some() {
-            let message =
-                "the transaction does not accept reservations: it is already decided, or is a saga";
-            return Err(Error::new(ErrorKind::Aborted, message));
-        }
-        self.reservations.push(reservation);
-        self.encode_checked().map(|_| self.reservations.len() - 1)
     }
 
     pub(super) fn confirm(&mut self) -> Result<(), Error> {
@@ -257,6 +291,12 @@ impl Record {
         }
     }
 
+    fn exact_deadline(&self) -> Option<Duration> {
+        self.deadline_ms
+            .map(Duration::from_millis)
+            .or_else(|| self.deadline.map(Duration::from_secs))
+    }
+
     /// Returns the pivot, if it may have started. It waits for all earlier steps.
     fn reached_pivot(&self) -> Option<usize> {
         self.steps.iter().position(|step| step.pivot).filter(|pivot| self.answers.len() >= *pivot)
@@ -276,6 +316,7 @@ impl Record {
         self.trouble.retain(|failing| due.contains(&failing.call()));
         if due.is_empty() {
             self.ended = Some(unix_time().as_secs());
+            self.results = self.results_without_secrets();
             self.branches_mut().iter_mut().for_each(|branch| branch.headers.0.clear());
         }
     }
@@ -313,6 +354,11 @@ impl Record {
                 .all(|branch| branch.confirm.is_some() && branch.cancel.is_some());
         is_whole.then_some(self).ok_or_else(|| serde_json::Error::custom("a branch is incomplete"))
     }
+}
+
+pub(super) fn undecodable_error(id: &str, cause: serde_json::Error) -> Error {
+    let message = format!("the stored state of transaction {id} is invalid");
+    Error::new(ErrorKind::Server, message).with_source(cause)
 }
 
 /// Returns whether `error` is that of a record which cannot be decoded.

@@ -9,14 +9,15 @@ use althing_macros::compile_once;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use super::address::{Address, is_task, without_secrets};
+use super::address::{Address, is_url, strip_address_prefix, without_secrets};
 use super::attempts::shorten_reason;
 use super::headers::Headers;
 use super::machines::Call;
+use super::peers::Generation;
 use super::record::{Record, is_undecodable, unix_time};
 use super::store::OPEN_PREFIX;
+use super::withdrawal::is_unanswered;
 use super::{Coordinator, Operation, body};
-use crate::tasks::step::new_turn_id;
 
 /// The number of interventions that a transaction keeps.
 const INTERVENTIONS_MAX: usize = 64;
@@ -43,6 +44,15 @@ pub struct Intervention {
     pub time: u64,
     /// What was done, without secrets.
     pub note: String,
+}
+
+/// What an operator must know after a [`Repair`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Repaired {
+    /// The calls that it has settled or redirected although an attempt has no answer. That attempt
+    /// can still take effect, or has.
+    pub unanswered: Vec<(Operation, usize)>,
 }
 
 impl Repair {
@@ -115,28 +125,75 @@ impl Repair {
             record.interventions.remove(0);
         }
 
-        record.attempts.iter_mut().for_each(|attempts| attempts.make_due());
-        record.turn = Some(new_turn_id());
+        record.end_pauses();
+        record.renew_turn();
         Ok(())
+    }
+
+    /// Like [`Self::apply`], for a transaction that the operator has named.
+    fn apply_to_one(&self, record: &mut Record) -> Result<(), Error> {
+        if matches!(self.0, Change::Retry) {
+            let due = record.due_calls();
+            record.done_by_hand.retain(|step| !due.contains(&(Operation::Undo, *step)));
+            record.attempts.iter_mut().for_each(|attempts| attempts.is_accepted = false);
+        }
+        self.apply(record)
+    }
+
+    /// Returns the call that a person answers in place of its service.
+    const fn answered_call(&self) -> Option<Call> {
+        match self.0 {
+            Change::Settle { call, .. } | Change::Refuse(call, _) => Some(call),
+            _ => None,
+        }
     }
 }
 
 impl Coordinator {
-    /// Changes an unfinished transaction by hand. A call that is running can be made again.
+    /// Changes an unfinished transaction by hand, and withdraws the tasks that it no longer needs.
+    /// A call that is running can be made again.
     ///
     /// # Errors
     /// The transaction has nothing to which the repair applies ([`ErrorKind::Aborted`]), or does
     /// not exist. The repair is invalid, or the engine is unreachable.
     #[compile_once]
     pub async fn repair(&self, id: &str, repair: &Repair) -> Result<(), Error> {
-        let apply = |record: &mut Record| {
-            if matches!(repair.0, Change::Retry) {
-                let due = record.due_calls();
-                record.done_by_hand.retain(|step| !due.contains(&(Operation::Undo, *step)));
+        self.repair_and_report(id, repair).await.map(drop)
+    }
+
+    /// Like [`Self::repair`], and says which attempts can still take effect.
+    ///
+    /// # Errors
+    /// See [`Self::repair`].
+    #[compile_once]
+    pub async fn repair_and_report(&self, id: &str, repair: &Repair) -> Result<Repaired, Error> {
+        self.check_peers_keep(repair).await?;
+
+        while let Some(mut stored) = self.0.store.load(id).await? {
+            let before = stored.record.clone();
+            repair.apply_to_one(&mut stored.record)?;
+
+            let mut changed = before.due_calls();
+            changed.retain(|call| {
+                repair.answered_call() == Some(*call)
+                    || before.address(*call) != stored.record.address(*call)
+            });
+            let mut unanswered = self.find_unanswered(id, &before, &changed).await;
+            if let Some(last) =
+                stored.record.interventions.last_mut().filter(|_| !unanswered.is_empty())
+            {
+                last.note.push_str(" (an attempt had no answer)");
             }
-            repair.apply(record)
-        };
-        self.update(id, apply).await?.ok_or_else(|| super::unknown_transaction_error(id))
+            if !self.save_change(id, &before, &mut stored).await? {
+                continue;
+            }
+
+            // A worker can have claimed a task during that write.
+            unanswered.extend(self.find_unanswered(id, &before, &changed).await);
+            unanswered.extend(self.follow_up(id, &before, stored).await);
+            return Ok(Repaired { unanswered: unanswered.into_iter().collect() });
+        }
+        Err(super::unknown_transaction_error(id))
     }
 
     /// Repairs each unfinished transaction to which the repair applies, and returns their number.
@@ -153,6 +210,7 @@ impl Coordinator {
             _ => repair.apply(record),
         };
 
+        self.check_peers_keep(repair).await?;
         let mut count = 0;
         let mut page = Page::new("", Page::LIMIT_MAX);
         loop {
@@ -166,6 +224,30 @@ impl Coordinator {
             let Some((last, _)) = listed.get(Page::LIMIT_MAX - 1) else { return Ok(count) };
             page = page.after(last);
         }
+    }
+
+    async fn find_unanswered(&self, id: &str, record: &Record, calls: &[Call]) -> BTreeSet<Call> {
+        let mut unanswered = BTreeSet::new();
+        for call in calls {
+            if is_unanswered(&self.0.client, id, record, *call).await {
+                unanswered.insert(*call);
+            }
+        }
+        unanswered
+    }
+
+    async fn check_peers_keep(&self, repair: &Repair) -> Result<(), Error> {
+        // A login can have rights only for keys.
+        let is_lost =
+            async || self.oldest_peer().await.is_ok_and(|peer| peer == Generation::WithoutArchive);
+        if repair.answered_call().is_some() && is_lost().await {
+            return Err(Error::new(
+                ErrorKind::Unsafe,
+                "a coordinator of the first 0.2.0 runs, which would forget the repair",
+            )
+            .with_hint("stop or upgrade it first"));
+        }
+        Ok(())
     }
 }
 
@@ -201,7 +283,7 @@ fn set_headers(
 
     let mut count = 0;
     for branch in record.branches_mut() {
-        if branch.addresses().any(|(_, address)| !is_task(address) && is_meant(address)) {
+        if branch.addresses().any(|(_, address)| is_url(address) && is_meant(address)) {
             branch.headers.0.extend(headers.0.clone());
             count += 1;
         }
@@ -229,10 +311,6 @@ fn move_service(record: &mut Record, from: &str, to: &str) -> Result<String, Err
     }
     moved.into_iter().try_for_each(|(call, address)| redirect(record, call, address))?;
     Ok(format!("redirected {} to {}", without_secrets(from), without_secrets(to)))
-}
-
-fn strip_address_prefix<'a>(address: &'a str, start: &str) -> Option<&'a str> {
-    address.strip_prefix(start).filter(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
 }
 
 fn redirect(

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use althing_transaction::transaction::Barrier;
+use reqwest::StatusCode;
 use serde_json::value::RawValue;
 
 use super::headers::Headers;
 use super::machines::Call;
 use super::record::Record;
 use super::{Operation, body};
+use crate::tasks::step::KEY_HEADER;
 
 pub(super) struct Request {
     /// The name of the call, and the trace.
@@ -17,6 +19,9 @@ pub(super) struct Request {
     pub(super) secrets: Headers,
     pub(super) body: String,
     pub(super) timeout: Duration,
+    /// The HTTP statuses that refuse it.
+    pub(super) refusals: Vec<u16>,
+    pub(super) has_callback: bool,
 }
 
 impl Request {
@@ -26,11 +31,19 @@ impl Request {
         let values =
             [record.transaction_header_value(id), number.to_string(), operation.to_string()];
         context.0.extend(Barrier::HEADERS.map(str::to_owned).into_iter().zip(values));
+        context.0.insert(KEY_HEADER.to_owned(), record.call_key(id, call));
+
+        let refusals = match operation {
+            Operation::Do => [&branch.refusals[..], &[StatusCode::CONFLICT.as_u16()]].concat(),
+            _ => Vec::new(),
+        };
         Self {
             context,
             secrets: branch.headers.clone(),
             body: body_with_inputs(record, call),
             timeout: branch.timeout(operation),
+            refusals,
+            has_callback: branch.callback_seconds.is_some(),
         }
     }
 }

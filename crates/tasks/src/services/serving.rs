@@ -2,16 +2,15 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use althing_client::kv::Change;
 use althing_client::{Client, logging};
-use althing_engine_api::engine::Kind;
 use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
 use althing_work::queue::{ConsumerBuilder, Queue};
 use althing_work::work::{Attempt, Worker};
+use futures_util::FutureExt as _;
 use tokio::time::sleep;
 
 use super::http::HttpCaller;
@@ -19,18 +18,16 @@ use super::post::BatchSender;
 use super::record::Record;
 use super::store::OPEN_PREFIX;
 use super::sweep::{Sweep, log_if_new};
-use super::{Coordinator, Repair, STARTS_QUEUE, metrics, turn};
+use super::{Coordinator, Repair, STARTS_QUEUE, keeper, metrics, turn};
 use crate::tasks::step::TURNS_QUEUE;
 
 /// How long the transactions of a crashed coordinator wait.
-const LEASE: Duration = Duration::from_secs(10);
+pub(super) const LEASE: Duration = Duration::from_secs(10);
 /// Only crashes count as attempts at a message, and none may end a transaction.
 const MESSAGE_ATTEMPTS: u32 = 1_000_000;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How often a coordinator checks whether one of an older version runs.
 const VERSION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// A coordinator's payload in the election. That of a version without the archive is empty.
-const ELECTION_PAYLOAD: &str = "archives";
 
 impl Coordinator {
     /// The default number of transactions on which one coordinator works at a time.
@@ -44,8 +41,8 @@ impl Coordinator {
         self.run_on(Worker::new(Self::SLOTS).unlisted(), Self::RETENTION).await;
     }
 
-    /// Like [`Self::run`], until `worker` stops or is drained. One service gets a quarter of its
-    /// slots. A finished transaction is deleted after `retention`.
+    /// Like [`Self::run`], until `worker` stops or is drained. One path of a service gets a quarter
+    /// of its slots. A finished transaction is deleted after `retention`.
     #[compile_once]
     pub async fn run_on(&self, worker: Worker, retention: Duration) {
         metrics::record_sagas(None);
@@ -101,8 +98,10 @@ impl CoordinatorRunner<'_> {
     }
 
     async fn run_with_queues(&self) -> Result<(), Error> {
-        let work =
-            async { tokio::try_join!(self.consume_turns(self.client()), self.consume_starts()) };
+        let keep_turns = keeper::run(&self.coordinator.0, &self.http, &self.worker).map(Ok);
+        let work = async {
+            tokio::try_join!(self.consume_turns(self.client()), self.consume_starts(), keep_turns)
+        };
         tokio::select! {
             result = work => result.map(drop),
             never = self.sweep_while_leading() => match never {},
@@ -113,7 +112,7 @@ impl CoordinatorRunner<'_> {
     async fn run_without_queues(&self) -> Result<(), Error> {
         let election = self.client().election(OPEN_PREFIX);
         let leadership = tokio::select! {
-            leadership = election.campaign(ELECTION_PAYLOAD) => leadership?,
+            leadership = election.campaign(self.payload()) => leadership?,
             () = self.worker.slots().draining() => return Ok(()),
         };
 
@@ -134,14 +133,14 @@ impl CoordinatorRunner<'_> {
             for change in watch.changed().await? {
                 let Change::Set(entry) = change else { continue };
                 let id = &entry.key[OPEN_PREFIX.len()..];
-                let turn = Record::decode(id, &entry.value).ok().and_then(|record| record.turn);
-                post.try_send_turn(id, turn.as_deref()).await;
+                let record = Record::decode(id, &entry.value).ok();
+                post.try_send_turn(record.and_then(|record| record.turn_message(id))).await;
             }
         }
     }
 
     async fn consume_turns(&self, queues: &Client) -> Result<(), Error> {
-        // The sweep can send a turn again as soon as its message is done.
+        // Nobody sends a turn again once it is done.
         let consumer = consumer(queues, TURNS_QUEUE).retention(Duration::ZERO).start().await?;
 
         let context = (self.coordinator.0.clone(), self.http.clone());
@@ -172,7 +171,7 @@ impl CoordinatorRunner<'_> {
         loop {
             let leading = async {
                 let leadership =
-                    self.client().election(OPEN_PREFIX).campaign(ELECTION_PAYLOAD).await?;
+                    self.client().election(OPEN_PREFIX).campaign(self.payload()).await?;
                 leadership.run(self.sweep(&self.coordinator.0.post)).await.map(drop)
             };
             log_if_new(&mut last_error, leading.await, "the coordinator has left the election");
@@ -182,7 +181,7 @@ impl CoordinatorRunner<'_> {
 
     /// Sends the missing messages of open transactions, and deletes old finished ones.
     async fn sweep(&self, post: &BatchSender) -> Infallible {
-        Sweep { shared: &self.coordinator.0, post, retention: self.retention }.run().await
+        Sweep::new(&self.coordinator.0, post, self.retention).run().await
     }
 
     async fn keep_checking_versions(&self) -> Infallible {
@@ -194,9 +193,8 @@ impl CoordinatorRunner<'_> {
     }
 
     async fn detect_older_peers(&self) -> Result<(), Error> {
-        let peers = self.client().list_members(Kind::Election, OPEN_PREFIX).await?;
-        let has_older = peers.iter().any(|peer| peer.payload != ELECTION_PAYLOAD.as_bytes());
-        self.coordinator.0.has_older_peer.store(has_older, Ordering::Relaxed);
+        let oldest = self.coordinator.oldest_peer().await?;
+        *self.coordinator.0.peers.lock() = oldest;
         Ok(())
     }
 
@@ -207,6 +205,10 @@ impl CoordinatorRunner<'_> {
                 logging::warn!(%error, "cannot retry the waiting calls now");
             }
         }
+    }
+
+    fn payload(&self) -> Vec<u8> {
+        self.coordinator.0.payload.lock().encode()
     }
 
     fn client(&self) -> &Client {

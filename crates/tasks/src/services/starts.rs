@@ -39,6 +39,7 @@ struct StartMessage {
     saga: PlanJson,
     /// The time in the outbox counts too.
     deadline: Option<u64>,
+    deadline_ms: Option<u64>,
 }
 
 impl SentStarts {
@@ -48,8 +49,9 @@ impl SentStarts {
         let record = plan.clone().into_record()?;
         record.encode_checked()?;
 
+        let Record { deadline, deadline_ms, .. } = record;
         let start =
-            StartMessage { id: id.to_owned(), saga: plan.definition, deadline: record.deadline };
+            StartMessage { id: id.to_owned(), saga: plan.definition, deadline, deadline_ms };
         let body = serde_json::to_vec(&start).map_err(invalid_json_error)?;
         let fingerprint = record.fingerprint();
 
@@ -82,14 +84,14 @@ impl SentStarts {
 impl Coordinator {
     pub(super) async fn start_from_message(&self, message: &Message) -> Result<(), Failure> {
         let started = async {
-            let StartMessage { id, saga, deadline } =
+            let StartMessage { id, saga, deadline, deadline_ms } =
                 serde_json::from_slice(&message.body).map_err(invalid_json_error)?;
             let record = Plan::from(saga).with_trace_of(message).into_record()?;
-            let mut record = Record { deadline, ..record };
+            let mut record = Record { deadline, deadline_ms, ..record };
             if record.is_past_deadline() {
                 record.expire();
             }
-            self.create(&id, record).await
+            self.create(&id, &record).await
         };
 
         started.await.map(drop).map_err(|error| match error.kind() {

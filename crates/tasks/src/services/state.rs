@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::Intervention;
 use super::machines::{Call, StateMachine};
-use super::status::ExactJson;
+use super::status::{ExactJson, WaitingCall};
 
 /// A sequence or graph of steps that are either all done or all undone.
 ///
@@ -102,6 +102,12 @@ pub struct Transaction {
     /// What operators have changed, with the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub interventions: Vec<Intervention>,
+    /// The due calls that wait although they have not failed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waiting: Vec<WaitingCall>,
+    /// The branch numbers of the reservations that have a name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub names: BTreeMap<String, usize>,
     #[serde(skip)]
     pub(super) exact: ExactJson,
 }

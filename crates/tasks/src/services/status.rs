@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::from_str;
 use serde_json::value::{RawValue, to_raw_value};
 
+use super::address::is_wait;
 use super::body::{RawObject, parse_with_rounding};
 use super::branch::Branch;
 use super::record::{Kind, Record};
-use super::{Reservation, Saga, Step, Transaction, Workflow};
+use super::{Operation, Reservation, Saga, Step, Transaction, Workflow};
 
 /// The ID and current state of a transaction.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -21,6 +22,33 @@ pub struct Status {
     /// The stored state.
     #[serde(flatten)]
     pub transaction: Transaction,
+}
+
+/// A due call that waits by design.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WaitingCall {
+    /// The requested operation.
+    pub operation: Operation,
+    /// Zero-based index of the step or reservation.
+    pub branch: usize,
+    /// What it waits for.
+    pub awaits: Awaited,
+    /// The end of the wait in Unix seconds, if it has one.
+    pub until: Option<u64>,
+}
+
+/// What a call waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Awaited {
+    /// The end of its `wait:`.
+    Time,
+    /// The answer that its service has promised.
+    Callback,
+    /// Room at its service, which has too many unanswered calls.
+    Service,
 }
 
 /// The JSON text of the bodies and results.
@@ -72,6 +100,8 @@ impl Status {
         };
 
         let bodies = record.branches().iter().map(|branch| branch.body.clone()).collect();
+        let results = record.results_without_secrets();
+        let names = record.reservations.iter().map(|reservation| reservation.name.clone());
         let transaction = Transaction {
             work,
             run: record.run.clone(),
@@ -79,13 +109,14 @@ impl Status {
             deadline: record.deadline,
             trouble: record.trouble.clone(),
             reason: record.reason.clone(),
-            results: record
-                .results
+            results: results
                 .iter()
                 .map(|(step, result)| (*step, parse_with_rounding(result)))
                 .collect(),
             interventions: record.interventions.clone(),
-            exact: ExactJson { bodies, results: record.results.clone() },
+            waiting: waiting_calls(record),
+            names: names.zip(0..).filter_map(|(name, number)| Some((name?, number))).collect(),
+            exact: ExactJson { bodies, results },
         };
 
         Self { id: id.to_owned(), state, transaction }
@@ -111,6 +142,26 @@ impl Status {
         }
         serde_json::to_string(&document)
     }
+}
+
+fn waiting_calls(record: &Record) -> Vec<WaitingCall> {
+    if record.ended.is_some() {
+        return Vec::new();
+    }
+
+    let waiting = |call @ (operation, branch)| {
+        let attempts = record.attempts_for(call);
+        let until = Some(attempts.wait_end().as_secs());
+        let (awaits, until) = if attempts.is_accepted {
+            (Awaited::Callback, until)
+        } else if attempts.is_sent && record.address(call).is_some_and(is_wait) {
+            (Awaited::Time, until)
+        } else {
+            record.lane.as_ref().map(|_| (Awaited::Service, None))?
+        };
+        Some(WaitingCall { operation, branch, awaits, until })
+    };
+    record.due_calls().into_iter().filter_map(waiting).collect()
 }
 
 fn workflow(record: &Record) -> Workflow {

@@ -15,6 +15,7 @@ use althing_engine_api::Error;
 use althing_engine_api::engine::{Condition, Engine, Entry, Page, Written, check_name};
 use futures_util::future::try_join_all;
 
+use super::bodies::BODIES_PREFIX;
 use super::record::{Record, unix_time};
 use crate::batcher::Batcher;
 
@@ -41,6 +42,7 @@ pub(super) struct StoredRecord {
     /// The revision of the open key, if that exists.
     revision: Option<u64>,
     archive: ArchiveEntry,
+    has_bodies_apart: bool,
 }
 
 /// What the archive holds under the ID.
@@ -69,6 +71,7 @@ impl Store {
 
     pub(super) async fn load(&self, id: &str) -> Result<Option<StoredRecord>, Error> {
         let mut seen = Condition::Absent;
+        let mut has_missed_bodies = false;
         loop {
             let open = self.read(OPEN_PREFIX, id).await?;
             let revision = open.as_ref().map(|entry| entry.revision);
@@ -87,8 +90,18 @@ impl Store {
                 }
             };
 
-            let record = entry.map(|entry| Record::decode(id, &entry.value)).transpose()?;
-            return Ok(record.map(|record| StoredRecord { record, revision, archive }));
+            let Some(entry) = entry else { return Ok(None) };
+            let mut record = Record::decode(id, &entry.value)?;
+            let has_bodies_apart = record.lacks_bodies();
+            if has_bodies_apart {
+                let bodies = self.read(BODIES_PREFIX, &record.transaction_header_value(id)).await?;
+                // The record can have moved to the archive meanwhile.
+                if bodies.is_none() && !std::mem::replace(&mut has_missed_bodies, true) {
+                    continue;
+                }
+                record.restore_bodies(id, bodies.as_ref().map_or(b"[]", |entry| &entry.value))?;
+            }
+            return Ok(Some(StoredRecord { record, revision, archive, has_bodies_apart }));
         }
     }
 
@@ -102,40 +115,71 @@ impl Store {
         };
 
         let record = Record::decode(id, &open.value)?;
-        let archive = ArchiveEntry::Lacks(Condition::Absent);
-        Ok(Some(StoredRecord { record, revision: Some(open.revision), archive }))
+        if record.lacks_bodies() {
+            return Box::pin(self.load(id)).await;
+        }
+        Ok(Some(StoredRecord::open(record, open.revision, Condition::Absent)))
     }
 
-    /// Stores a new record, and then runs `wake`. Returns `false` if the ID has a record, which can
+    /// Stores a new record, and then runs `wake`. Returns `None` if the ID has a record, which can
     /// be in the archive.
     pub(super) async fn create(
         &self,
         id: &str,
         record: &Record,
         wake: impl Future<Output = ()>,
-    ) -> Result<bool, Error> {
+    ) -> Result<Option<StoredRecord>, Error> {
         let value = record.encode_checked()?;
         let write = Write::put(format!("{OPEN_PREFIX}{id}"), &value).if_absent();
         let Written::Done(revision) = self.creations.submit(write, value.len()).await? else {
-            return Ok(false);
+            return Ok(None);
         };
 
         let (archived, ()) = tokio::join!(self.read(ARCHIVE_PREFIX, id), wake);
-        if archived?.is_none_or(|entry| entry.value.is_empty()) {
-            return Ok(true);
-        }
-        self.delete(OPEN_PREFIX, id, revision).await.map(|()| false)
+        let vacancy = match archived? {
+            None => Condition::Absent,
+            Some(tombstone) if tombstone.value.is_empty() => {
+                Condition::Revision(tombstone.revision)
+            }
+            Some(_) => return self.delete(OPEN_PREFIX, id, revision).await.map(|()| None),
+        };
+        Ok(Some(StoredRecord::open(record.clone(), revision, vacancy)))
     }
 
     /// Writes an open record, and returns its new revision, or `None` after another's change.
     pub(super) async fn save(&self, id: &str, stored: &StoredRecord) -> Result<Option<u64>, Error> {
         let Some(revision) = stored.revision else { return Ok(None) };
-        let value = stored.record.encode();
+        let record = &stored.record;
+        let value =
+            if stored.has_bodies_apart { record.encode_without_bodies() } else { record.encode() };
+
         let write = Write::put(format!("{OPEN_PREFIX}{id}"), &value).if_revision(revision);
         Ok(match self.changes.submit(write, value.len()).await? {
             Written::Done(revision) => Some(revision),
             Written::Refused => None,
         })
+    }
+
+    /// Stores large bodies [apart](super::bodies), if further writes of the record follow.
+    pub(super) async fn set_bodies_apart(&self, id: &str, stored: &mut StoredRecord) {
+        let record = &stored.record;
+        if stored.has_bodies_apart || !record.has_large_bodies() || record.ended.is_some() {
+            return;
+        }
+
+        let value = record.encode_bodies();
+        let write = Write::put(bodies_key(id, record), &value);
+        // They can stay where they are, as on a full engine.
+        stored.has_bodies_apart = self.creations.submit(write, value.len()).await.is_ok();
+    }
+
+    /// Deletes the open key of a finished record, and its bodies.
+    pub(super) async fn delete_open(&self, id: &str, stored: &StoredRecord) -> Result<(), Error> {
+        let Some(revision) = stored.revision else { return Ok(()) };
+        if stored.record.has_large_bodies() {
+            self.changes.submit(Write::delete(bodies_key(id, &stored.record)), 0).await?;
+        }
+        self.delete(OPEN_PREFIX, id, revision).await
     }
 
     /// Moves a finished record. Returns its revision in the archive, or `None` after another's
@@ -157,9 +201,7 @@ impl Store {
         };
 
         let Written::Done(archived) = written else { return Ok(None) };
-        if let Some(revision) = stored.revision {
-            self.delete(OPEN_PREFIX, id, revision).await?;
-        }
+        self.delete_open(id, stored).await?;
         Ok(Some(archived))
     }
 
@@ -180,13 +222,13 @@ impl Store {
         Ok(!lists.is_empty())
     }
 
-    pub(super) async fn read(&self, root: &str, id: &str) -> Result<Option<Entry>, Error> {
+    async fn read(&self, root: &str, id: &str) -> Result<Option<Entry>, Error> {
         let key = format!("{root}{id}");
         check_name("key", &key)?;
         self.reads.submit(key, 0).await
     }
 
-    pub(super) async fn delete(&self, root: &str, id: &str, revision: u64) -> Result<(), Error> {
+    async fn delete(&self, root: &str, id: &str, revision: u64) -> Result<(), Error> {
         let write = Write::delete(format!("{root}{id}")).if_revision(revision);
         self.changes.submit(write, 0).await.map(drop)
     }
@@ -209,6 +251,15 @@ impl Store {
 }
 
 impl StoredRecord {
+    const fn open(record: Record, revision: u64, vacancy: Condition) -> Self {
+        let archive = ArchiveEntry::Lacks(vacancy);
+        Self { record, revision: Some(revision), archive, has_bodies_apart: false }
+    }
+
+    pub(super) const fn revision(&self) -> Option<u64> {
+        self.revision
+    }
+
     pub(super) const fn is_archived(&self) -> bool {
         matches!(self.archive, ArchiveEntry::Has(_))
     }
@@ -242,6 +293,10 @@ async fn write_archive_batch(
         return vec![Err(error); moves.len()];
     }
     write_each(engine, moves.into_iter().map(|one| one.write).collect()).await
+}
+
+fn bodies_key(id: &str, record: &Record) -> String {
+    format!("{BODIES_PREFIX}{}", record.transaction_header_value(id))
 }
 
 fn sortable_time(seconds: u64) -> String {

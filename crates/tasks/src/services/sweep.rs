@@ -1,26 +1,28 @@
-//! The leader's chores: it finds transactions without a message, counts them, and prunes old ones.
+//! The leader's chores: it finds transactions without a turn, counts them, and prunes old ones.
 //!
-//! A record and its message are two writes. The message is missing after a crash between them,
-//! after a purge of the queue, and if an earlier version has written the record.
+//! A turn is lost with the coordinator that keeps it, in a crash between a record and its message,
+//! and when an operator takes or deletes that message. An earlier version writes none.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use althing_client::logging;
 use althing_engine_api::engine::Page;
 use althing_engine_api::support::planted::{Bug, planted};
 use althing_engine_api::{Error, clock};
+use althing_work::queue::Queue;
 use futures_util::future::join_all;
+use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::coordinator::CoordinatorState;
 use super::metrics;
 use super::post::BatchSender;
 use super::record::{is_undecodable, unix_time};
-use super::store::OPEN_PREFIX;
-use crate::tasks::step::new_turn_id;
+use super::serving::LEASE;
+use super::store::{OPEN_PREFIX, StoredRecord};
+use crate::tasks::step::TURNS_QUEUE;
 
 /// The shortest pause between two passes over the open transactions.
 const PASS_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -31,25 +33,38 @@ const PAUSE_TO_PASS_RATIO: u32 = 50;
 const PAGE_PAUSE: Duration = Duration::from_millis(500);
 /// The time after which an unchanged record is examined again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(300);
+/// The longest time between two looks for the message of a turn that is late, or parked.
+const LATE_TURN_INTERVAL: Duration = Duration::from_secs(60);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Sweep<'a> {
-    pub(super) shared: &'a CoordinatorState,
+    shared: &'a CoordinatorState,
     /// Sends to the queue of turns.
-    pub(super) post: &'a BatchSender,
-    pub(super) retention: Duration,
+    post: &'a BatchSender,
+    retention: Duration,
+    /// The looks for messages go one by one, because they share the connections with the sagas.
+    lookups: Semaphore,
 }
 
-/// What the last pass knew of an open key.
+/// What the last pass knew of an open key. The times are those of [`clock::now`].
 #[derive(Clone, Copy, Default)]
 struct LastSeen {
-    /// The revision that it has examined, and when.
-    examined: Option<(u64, Duration)>,
+    revision: u64,
+    unchanged_since: Duration,
+    next_look: Duration,
     is_finished: bool,
     failing: usize,
 }
 
-impl Sweep<'_> {
+impl<'a> Sweep<'a> {
+    pub(super) const fn new(
+        shared: &'a CoordinatorState,
+        post: &'a BatchSender,
+        retention: Duration,
+    ) -> Self {
+        Self { shared, post, retention, lookups: Semaphore::const_new(1) }
+    }
+
     pub(super) async fn run(&self) -> Infallible {
         let _gauges = scopeguard::guard((), |()| metrics::record_sagas(None));
         metrics::record_sagas(Some((0, 0)));
@@ -117,52 +132,99 @@ impl Sweep<'_> {
         revision: u64,
         last: Option<&LastSeen>,
     ) -> Result<LastSeen, Error> {
-        // Most transactions end before the next pass, and are never read here.
-        let Some(last) = last else { return Ok(LastSeen::default()) };
-
-        let interval = RECHECK_INTERVAL.min(self.retention);
-        let is_fresh = |(seen, time)| seen == revision && clock::since(time) < interval;
-        if last.examined.is_some_and(is_fresh) {
-            return Ok(*last);
-        }
-
-        let failing = match Box::pin(self.sweep_one(id, revision)).await {
-            Err(error) if is_undecodable(&error) => {
-                logging::warn!(transaction = id, "the entry is not a transaction; delete it");
-                None
-            }
-            failing => failing?,
+        let now = clock::now();
+        let changed = LastSeen { revision, unchanged_since: now, ..LastSeen::default() };
+        let seen = match last {
+            // Most transactions end before the next pass, and are never read here.
+            None => return Ok(changed),
+            Some(last) if last.revision != revision => changed,
+            Some(last) if now < last.next_look => return Ok(*last),
+            Some(last) => *last,
         };
 
-        let examined = Some((revision, clock::now()));
-        Ok(LastSeen { examined, is_finished: failing.is_none(), failing: failing.unwrap_or(0) })
+        let interval = RECHECK_INTERVAL.min(self.retention);
+        let finished =
+            LastSeen { next_look: now + interval, is_finished: true, failing: 0, ..seen };
+        let stored = match Box::pin(self.shared.store.load(id)).await {
+            Err(error) if is_undecodable(&error) => {
+                logging::warn!(
+                    transaction = id,
+                    "the entry is no transaction that this version knows"
+                );
+                None
+            }
+            stored => stored?,
+        };
+        let Some(stored) = stored else { return Ok(finished) };
+        if stored.record.is_finished() {
+            return Box::pin(self.put_away(id, &stored)).await.map(|()| finished);
+        }
+
+        let failing = stored.record.trouble.len();
+        let is_unchanged = stored.revision() == Some(revision);
+        let unchanged_for =
+            if is_unchanged { clock::since(seen.unchanged_since) } else { Duration::ZERO };
+        let pause = Box::pin(self.ensure_turn(id, stored, unchanged_for)).await?;
+        Ok(LastSeen {
+            next_look: now + pause.min(RECHECK_INTERVAL),
+            is_finished: false,
+            failing,
+            ..seen
+        })
     }
 
-    /// Returns the number of its failing calls, or `None` if it is finished.
-    async fn sweep_one(&self, id: &str, revision: u64) -> Result<Option<usize>, Error> {
-        let CoordinatorState { store, has_older_peer, .. } = self.shared;
-        let Some(mut stored) = store.load(id).await? else { return Ok(None) };
-
+    async fn put_away(&self, id: &str, stored: &StoredRecord) -> Result<(), Error> {
         let record = &stored.record;
-        if record.is_finished() {
-            let end = Duration::from_secs(record.ended.unwrap_or(record.began));
-            if stored.is_archived() || !record.stays && !has_older_peer.load(Ordering::Relaxed) {
-                store.archive(id, &stored).await?;
-            } else if end.saturating_add(self.retention) < unix_time() {
-                store.delete(OPEN_PREFIX, id, revision).await?;
+        let end = Duration::from_secs(record.ended.unwrap_or(record.began));
+        if stored.is_archived() || self.shared.may_archive(record) {
+            self.shared.store.archive(id, stored).await?;
+        } else if end.saturating_add(self.retention) < unix_time() {
+            self.shared.store.delete_open(id, stored).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives an overdue transaction a new turn. Returns the time until the next look at it.
+    async fn ensure_turn(
+        &self,
+        id: &str,
+        mut stored: StoredRecord,
+        unchanged_for: Duration,
+    ) -> Result<Duration, Error> {
+        let record = &stored.record;
+        let now = unix_time();
+        let is_parked = record.lane.is_some();
+        // A parked turn has no timer of its own.
+        let until_deadline = match record.effective_deadline() {
+            Some(deadline) if is_parked => deadline.saturating_sub(now),
+            _ => Duration::MAX,
+        };
+
+        if let Some(turn) = record.turn.as_ref().filter(|_| !until_deadline.is_zero()) {
+            let silence_max = if is_parked { LATE_TURN_INTERVAL } else { LEASE };
+            let until_overdue = record
+                .wake_time()
+                .saturating_sub(now)
+                .max(silence_max.saturating_sub(unchanged_for));
+            if !until_overdue.is_zero() {
+                return Ok(until_overdue.min(until_deadline));
             }
-            return Ok(None);
+            if self.is_queued(turn).await? || planted(Bug::SweepSendsNoTurn) {
+                return Ok(unchanged_for.min(LATE_TURN_INTERVAL).min(until_deadline));
+            }
         }
 
-        if planted(Bug::SweepSendsNoTurn) {
-            return Ok(Some(0));
+        // The queue would drop the old ID as a duplicate, if somebody has completed its message.
+        stored.record.renew_turn();
+        if self.shared.store.save(id, &stored).await?.is_some() {
+            self.post.try_send_turn(stored.record.turn_message(id)).await;
         }
-        let is_adopted = record.turn.is_none();
-        let turn = stored.record.turn.get_or_insert_with(new_turn_id).clone();
-        if !is_adopted || store.save(id, &stored).await?.is_some() {
-            self.post.send_turn(id, &turn).await?;
-        }
-        Ok(Some(stored.record.trouble.len()))
+        Ok(LEASE)
+    }
+
+    async fn is_queued(&self, turn: &str) -> Result<bool, Error> {
+        let _one_by_one = self.lookups.acquire().await;
+        Queue::new(&self.post.client, TURNS_QUEUE).is_unfinished(turn).await
     }
 }
 

@@ -1,7 +1,7 @@
 //! Calls a task through its queue. The worker's side is `tasks::step`.
 
 use althing_client::logging;
-use althing_engine_api::Error;
+use althing_engine_api::{Error, ErrorKind};
 use althing_work::queue::retry::{retry_transient, retry_transient_or_full};
 use althing_work::queue::{Message, Queue};
 use serde::{Deserialize, Serialize};
@@ -61,15 +61,20 @@ impl CallTicket {
             .map(|is_queued| AttemptEvent::Overdue { is_queued })
     }
 
-    /// Deletes the message, so that a step does not start long after its saga was undone.
-    pub(super) async fn delete_message(&self, queue: &Queue) {
+    /// Deletes the message, so that a step does not start long after its saga was undone. Returns
+    /// whether it is gone.
+    pub(super) async fn delete_message(&self, queue: &Queue) -> bool {
         let id = self.message_id();
-        if let Err(error) = retry_transient(|| queue.cancel(&id)).await {
-            logging::debug!(%error, id, "cannot withdraw a task");
+        match retry_transient(|| queue.cancel(&id)).await {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                logging::debug!(%error, id, "cannot withdraw a task");
+                false
+            }
+            _ => true,
         }
     }
 
-    fn message_id(&self) -> String {
+    pub(super) fn message_id(&self) -> String {
         let Self { id, run, call: (operation, number), serial } = self;
         format!("{id}.{run}/{number}/{operation}/{serial}")
     }

@@ -6,12 +6,11 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
 use althing_client::logging;
-use althing_engine_api::Error;
+use althing_engine_api::{Error, clock};
 use althing_work::queue::retry::retry_transient_or_full;
 use althing_work::queue::{Message, Queue};
 use althing_work::work::Failure;
@@ -19,29 +18,42 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
-use super::FailingCall;
 use super::address::{Address, is_task};
 use super::attempts::{AttemptEvent, Attempts};
 use super::coordinator::CoordinatorState;
 use super::http::HttpCaller;
 use super::machines::Call;
+use super::peers::Generation;
 use super::record::{Record, is_undecodable, unix_time};
 use super::request::Request;
 use super::store::StoredRecord;
 use super::task_call::CallTicket;
+use super::withdrawal::withdraw_tasks;
+use super::{FailingCall, Operation, parking};
 use crate::tasks::step::StepAnswer;
 
 /// The interval at which a turn with a long call looks for the changes of others.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
-/// The pause of a call whose service has no room. It costs no attempt.
+/// The longest time for which a kept turn leaves its record unchanged, without that interval.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
+/// The pause of a call whose service has no room, beside other calls. It costs no attempt.
 const BUSY_SERVICE_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
 /// The pause of a turn after an error of the engine.
-const ERROR_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const ERROR_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum events in one write. Each one replays the whole transaction.
 const EVENTS_PER_WRITE_MAX: usize = 32;
 const DONE_BY_HAND_REASON: &str = "\
     the step was done by hand, so its service may ignore the undo; settle the undo too, or retry \
     this one saga to call the service";
+
+/// How a turn has ended.
+pub(super) enum Rest {
+    /// The transaction has another turn, or is gone.
+    Replaced,
+    /// The turn is needed again after this time.
+    For(Duration),
+    Finished(Box<StoredRecord>),
+}
 
 /// Handles one message. It is postponed for as long as the transaction has nothing to do.
 pub(super) async fn handle_turn(
@@ -56,8 +68,14 @@ pub(super) async fn handle_turn(
         return Err(Failure::reject("the message names no transaction"));
     }
 
-    let turn = Turn { shared, http, id, message: message.id.as_deref(), token: rand::random() };
-    match turn.run(reply.as_ref()).await {
+    let name = message.id.as_deref();
+    let pause = if message.key.is_some() {
+        Box::pin(parking::look_for_room(shared, &http.gate, id, name)).await
+    } else {
+        let turn = Turn { shared, http, id, name, token: rand::random(), is_kept: false };
+        conclude(shared, id, turn.load_and_run(reply.as_ref()).await).await
+    };
+    match pause {
         Ok(None) => Ok(()),
         Ok(Some(pause)) => Err(Failure::postpone(pause, "the transaction waits")),
         // The sweep reports it.
@@ -66,14 +84,42 @@ pub(super) async fn handle_turn(
     }
 }
 
+/// Takes a turn that has no message.
+pub(super) async fn take_kept_turn(
+    shared: &CoordinatorState,
+    http: &HttpCaller,
+    id: &str,
+    name: Option<&str>,
+    stored: StoredRecord,
+) -> Result<Rest, Error> {
+    Turn { shared, http, id, name, token: rand::random(), is_kept: true }.run(Some(stored)).await
+}
+
+/// Archives a finished transaction. Returns the time until the turn is needed again, if it is.
+pub(super) async fn conclude(
+    shared: &CoordinatorState,
+    id: &str,
+    rest: Result<Rest, Error>,
+) -> Result<Option<Duration>, Error> {
+    match rest? {
+        Rest::For(pause) => Ok(Some(pause)),
+        Rest::Finished(stored) if shared.may_archive(&stored.record) => {
+            Ok(shared.store.archive(id, &stored).await?.is_none().then_some(Duration::ZERO))
+        }
+        Rest::Finished(_) | Rest::Replaced => Ok(None),
+    }
+}
+
 #[derive(Clone, Copy)]
 struct Turn<'a> {
     shared: &'a CoordinatorState,
     http: &'a HttpCaller,
     id: &'a str,
-    message: Option<&'a str>,
+    /// The ID that its message has, or will have.
+    name: Option<&'a str>,
     /// A random number that tells this turn from other holders of the same message.
     token: u32,
+    is_kept: bool,
 }
 
 /// The calls of a turn. Dropping one aborts it.
@@ -87,45 +133,57 @@ struct RunningCalls<'a> {
 type BusyUntil = BTreeMap<Call, Duration>;
 
 impl<'a> Turn<'a> {
-    /// Advances the transaction, and makes its due calls. Returns the time until this message is
-    /// needed again, or `None` if it is done.
-    async fn run(
-        self,
-        reply: Option<&(CallTicket, StepAnswer)>,
-    ) -> Result<Option<Duration>, Error> {
+    async fn load_and_run(self, reply: Option<&(CallTicket, StepAnswer)>) -> Result<Rest, Error> {
         let mut found = self.shared.store.load_existing(self.id).await?;
         if let Some((ticket, answer)) = reply {
             found = self
                 .update_record(found, |record| self.apply_reply(record, ticket, answer))
                 .await?;
         }
+        self.run(found).await
+    }
 
+    /// Advances the transaction, and makes its due calls.
+    async fn run(self, mut found: Option<StoredRecord>) -> Result<Rest, Error> {
         let mut calls = RunningCalls::default();
         let mut events = Vec::new();
+        let mut written_at = clock::now();
         loop {
-            let busy_until = &calls.busy_until;
-            found = self
-                .update_record(found, |record| {
-                    self.apply_events_and_deadline(record, &events, busy_until)
-                })
-                .await?;
-            let Some(stored) = found.as_mut().filter(|stored| self.owns_record(&stored.record))
-            else {
-                return Ok(None);
+            let revision = found.as_ref().and_then(StoredRecord::revision);
+            let must_renew = self.is_kept && clock::since(written_at) > RENEWAL_INTERVAL;
+            let advance = |record: &mut Record| {
+                self.owns_record(record)
+                    && (self.apply_events_and_deadline(record, &events, &calls.busy_until)
+                        || must_renew)
             };
+            let Some(mut stored) = self.update_record(found, advance).await? else {
+                return Ok(Rest::Replaced);
+            };
+            if stored.revision() != revision {
+                written_at = clock::now();
+            }
+
+            if !self.owns_record(&stored.record) {
+                self.withdraw_late_sends(&mut stored.record, &events).await;
+                return Ok(Rest::Replaced);
+            }
 
             let due = stored.record.due_calls();
             calls.running.retain(|(attempts, _)| due.contains(&attempts.call));
-            self.withdraw_tasks(&mut stored.record, &due).await;
+            withdraw_tasks(&self.shared.client, self.id, &mut stored.record).await;
             if due.is_empty() && stored.record.is_finished() {
-                return self.notify_and_archive(stored).await;
+                self.shared.waiters.notify(self.id, &stored.record);
+                return Ok(Rest::Finished(stored.into()));
             }
 
             let pause = self.start_calls(&stored.record, &due, &mut calls);
             if calls.running.is_empty() {
-                return Ok(Some(pause));
+                let lacks_room = !due.is_empty() && due.iter().all(|call| calls.lacks_room(*call));
+                let may_park = lacks_room && self.shared.oldest_peer() == Generation::Current;
+                return if may_park { self.park(stored).await } else { Ok(Rest::For(pause)) };
             }
 
+            found = Some(stored);
             let ended = timeout(pause.min(RELOAD_INTERVAL), calls.next_events()).await;
             // An outage of the engine must not abort a call, or keep it from its answer.
             if ended.is_err()
@@ -138,7 +196,23 @@ impl<'a> Turn<'a> {
     }
 
     fn owns_record(self, record: &Record) -> bool {
-        record.turn.as_deref() == self.message
+        record.turn.as_deref() == self.name
+    }
+
+    async fn park(self, mut stored: StoredRecord) -> Result<Rest, Error> {
+        stored.record.park();
+        if self.shared.store.save(self.id, &stored).await?.is_none() {
+            return Ok(Rest::For(Duration::ZERO));
+        }
+        self.shared.post.try_send_turn(stored.record.turn_message(self.id)).await;
+        Ok(Rest::Replaced)
+    }
+
+    /// A repair can have looked for these messages before they arrived.
+    async fn withdraw_late_sends(self, record: &mut Record, events: &[(Attempts, AttemptEvent)]) {
+        let sent = events.iter().filter(|(_, event)| matches!(event, AttemptEvent::Sent));
+        record.attempts.extend(sent.map(|(attempts, _)| *attempts));
+        withdraw_tasks(&self.shared.client, self.id, record).await;
     }
 
     /// Applies the reply of a task. Returns whether the record has changed.
@@ -151,15 +225,24 @@ impl<'a> Turn<'a> {
 
         let mut attempts = record.attempts_for(ticket.call);
         attempts.serial = ticket.serial;
-        let is_current = record.run == ticket.run;
-        if !is_current || !record.apply_event(attempts, AttemptEvent::Answered(answer.clone())) {
+        let (operation, number) = ticket.call;
+        let has_callback =
+            record.steps.get(number).is_some_and(|step| step.callback_seconds.is_some());
+        let event = match answer {
+            StepAnswer::Done(_) if has_callback && operation == Operation::Do => {
+                AttemptEvent::Accepted
+            }
+            _ => AttemptEvent::Answered(answer.clone()),
+        };
+        if record.run != ticket.run || !record.apply_event(attempts, event) {
             return false;
         }
 
         // A new holder would repeat an HTTP call that the present one still awaits.
         let awaits_http = record.due_calls().iter().any(|call| http_calls.contains(call));
         if !awaits_http {
-            record.turn = self.message.map(str::to_owned);
+            record.turn = self.name.map(str::to_owned);
+            record.lane = None;
         }
         true
     }
@@ -171,10 +254,6 @@ impl<'a> Turn<'a> {
         events: &[(Attempts, AttemptEvent)],
         busy_until: &BusyUntil,
     ) -> bool {
-        if !self.owns_record(record) {
-            return false;
-        }
-
         let mut is_changed = false;
         for (seen, event) in events {
             is_changed |= record.apply_event(*seen, event.clone());
@@ -202,6 +281,9 @@ impl<'a> Turn<'a> {
                 break;
             }
 
+            if self.shared.oldest_peer() == Generation::Current && !stored.record.stays {
+                store.set_bodies_apart(self.id, stored).await;
+            }
             if let Some(revision) = retry_transient_or_full(|| store.save(self.id, stored)).await? {
                 stored.set_revision(revision);
                 self.log_failing_call_changes(&stored.record, &trouble);
@@ -235,13 +317,21 @@ impl<'a> Turn<'a> {
         attempts: Attempts,
     ) -> BoxFuture<'a, Option<AttemptEvent>> {
         let failed = |error| Some(AttemptEvent::Answered(StepAnswer::Failed(error)));
+        let at_once = |event| std::future::ready(event).boxed();
 
         let request = Request::new(self.id, record, attempts.call);
         match address_of(record, attempts.call) {
             _ if record.done_by_hand.contains(&attempts.call.1) => {
-                std::future::ready(failed(DONE_BY_HAND_REASON.to_owned())).boxed()
+                at_once(failed(DONE_BY_HAND_REASON.to_owned()))
             }
-            Ok(Address::Http(url)) => self.http.call(url, attempts.call.0, request).boxed(),
+            _ if attempts.is_accepted => at_once(Some(AttemptEvent::Overdue { is_queued: false })),
+            Ok(Address::Wait(_)) if attempts.is_sent => {
+                at_once(Some(AttemptEvent::Answered(StepAnswer::Done(None))))
+            }
+            Ok(Address::Wait(_)) => at_once(Some(AttemptEvent::Sent)),
+            Ok(Address::Http(url)) => {
+                self.http.call(url, record.patience(attempts.call), request).boxed()
+            }
             Ok(Address::Task { queue, name }) => {
                 let ticket = CallTicket::new(self.id, record, attempts);
                 Box::pin(async move {
@@ -253,27 +343,8 @@ impl<'a> Turn<'a> {
                     event.map_or_else(|error| failed(error.to_string()), Some)
                 })
             }
-            Err(error) => std::future::ready(failed(error)).boxed(),
+            Err(error) => at_once(failed(error)),
         }
-    }
-
-    async fn withdraw_tasks(self, record: &mut Record, due: &[Call]) {
-        for (address, attempts) in record.take_abandoned(due) {
-            if let Ok(Address::Task { queue, .. }) = Address::parse(&address) {
-                let ticket = CallTicket::new(self.id, record, attempts);
-                Box::pin(ticket.delete_message(&Queue::new(&self.shared.client, &queue))).await;
-            }
-        }
-    }
-
-    async fn notify_and_archive(self, stored: &StoredRecord) -> Result<Option<Duration>, Error> {
-        let CoordinatorState { store, waiters, has_older_peer, .. } = self.shared;
-        waiters.notify(self.id, &stored.record);
-
-        if stored.record.stays || has_older_peer.load(Ordering::Relaxed) {
-            return Ok(None);
-        }
-        Ok(store.archive(self.id, stored).await?.is_none().then_some(Duration::ZERO))
     }
 
     fn log_failing_call_changes(self, record: &Record, before: &[FailingCall]) {
@@ -299,6 +370,10 @@ impl<'a> Turn<'a> {
 }
 
 impl RunningCalls<'_> {
+    fn lacks_room(&self, call: Call) -> bool {
+        self.busy_until.get(&call).is_some_and(|until| *until > unix_time())
+    }
+
     /// Waits until a call ends. A cancelled wait loses no event.
     async fn next_events(&mut self) -> Vec<(Attempts, AttemptEvent)> {
         poll_fn(|context| {

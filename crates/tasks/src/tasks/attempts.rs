@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::flow::{Joins, Plans, send_parcels};
 use super::followed::{Followed, Start, Try};
-use super::step::{self, TICKET_HEADER};
+use super::step::{self, KEY_HEADER, TICKET_HEADER};
 
 /// How long the hook for the dead can hold a message.
 const HOOK_TIME_MAX: Duration = Duration::from_secs(30);
@@ -184,6 +184,9 @@ impl Special {
         if let Some((_, outputs)) = &self.saga {
             attempt.mark_as_saga_step();
             attempt.set_outputs(outputs.clone());
+            if let Some(key) = attempt.message().headers.get(KEY_HEADER) {
+                attempt.set_id(key.clone());
+            }
         }
         let Some(followed) = followed else { return handler(attempt).await };
 
@@ -201,6 +204,7 @@ impl Special {
     async fn find_obstacle(&self, attempt: &Attempt) -> Option<Failure> {
         let reason = match self.admission.obstacle? {
             Obstacle::Expired => return Some(Failure::expiry()),
+            Obstacle::CrashInOnlyAttempt if self.saga.is_some() => "its worker has crashed",
             Obstacle::CrashInOnlyAttempt => "a worker has crashed during the only attempt",
             Obstacle::Exhausted if self.has_failed_just_before(attempt).await => return None,
             Obstacle::Exhausted => LEASE_EXPIRED_REASON,

@@ -16,6 +16,7 @@ use super::attempts::{Admission, Attempts, DeathHook, Obstacle, Special, Work};
 use super::envelope::{Envelope, FIRST_VERSION};
 use super::followed::Followed;
 use super::format::UndecodedTask;
+use super::step::TICKET_HEADER;
 
 /// The start of the reason for which a worker leaves a task to others.
 pub(super) const UNKNOWN_TASK_REASON: &str = "the worker has no task";
@@ -175,7 +176,10 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
         delivery.label_with_task(name.clone());
         delivery.set_fallback_policy(task.rules);
         // The engine counts crashes only against the most attempts that any task has.
-        let obstacle = if delivery.is_only_attempt() && delivery.attempt() > 1 {
+        // A saga has its own rule, and sends a message for each attempt.
+        let is_only_attempt =
+            delivery.is_only_attempt() || delivery.message().headers.contains_key(TICKET_HEADER);
+        let obstacle = if is_only_attempt && delivery.attempt() > 1 {
             Some(Obstacle::CrashInOnlyAttempt)
         } else if has_expired {
             Some(Obstacle::Expired)

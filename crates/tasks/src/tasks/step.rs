@@ -17,6 +17,8 @@ use super::stored::to_json;
 pub(crate) const TURNS_QUEUE: &str = "althing.saga-turns";
 /// Names the call, in the task's message and in the reply. Only the coordinator reads the value.
 pub(crate) const TICKET_HEADER: &str = "althing-ticket";
+/// Names a call in all its attempts, whose messages have different IDs.
+pub(crate) const KEY_HEADER: &str = "idempotency-key";
 /// Maximum size of the result of a step, in bytes.
 pub(crate) const RESULT_BYTES_MAX: usize = 64 << 10;
 

@@ -151,6 +151,12 @@ impl Attempt {
         self.is_last = false;
     }
 
+    /// Replaces the message's ID with the key that all attempts at a saga's call share.
+    #[doc(hidden)]
+    pub fn set_id(&mut self, key: String) {
+        self.message.id = Some(key);
+    }
+
     #[doc(hidden)]
     pub fn set_outputs(&mut self, outputs: Arc<Outputs>) {
         self.outputs = Some(outputs);

@@ -78,6 +78,17 @@ impl Slots {
         permit.expect("the semaphore is never closed")
     }
 
+    /// Like [`Self::acquire`] for one slot, without a wait. It leaves the last quarter to the
+    /// sources, whose work has waited longer.
+    #[doc(hidden)]
+    pub fn try_acquire_spare(&self) -> Option<OwnedSemaphorePermit> {
+        let has_spare = self.permits.available_permits() > self.count as usize / 4;
+        if !has_spare || self.is_draining() {
+            return None;
+        }
+        self.permits.clone().try_acquire_owned().ok()
+    }
+
     /// Waits for a free slot without taking it, so that an idle source holds up no other.
     pub(crate) async fn wait_for_free_slot(&self) {
         if self.permits.available_permits() == 0 {

@@ -103,6 +103,17 @@ class Sagas:
         """Starts to undo the saga. Raises `Aborted` if it is done, or at its pivot."""
         self._native.cancel(self._connection(), id).wait()
 
+    def answer(self, key: str, result: object = None, *, refusal: str | None = None) -> None:
+        """Answers a step that has a `callback`. Raises `Aborted` if its saga does not wait for that.
+
+        Args:
+            key: The ID of the step's task, its `Idempotency-Key`, or `ID/STEP/do`.
+            result: Plain JSON for later steps.
+            refusal: Why the step is refused, if it is.
+        """
+        reply = _exact_json.encode({"result": result, "refusal": refusal})
+        self._native.answer(self._connection(), key, reply).wait()
+
     @property
     def _native(self) -> _althing.Sagas:
         return self._by_process.setdefault(os.getpid(), _althing.Sagas())

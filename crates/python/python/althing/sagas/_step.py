@@ -13,7 +13,7 @@ from ..tasks import Task
 
 @dataclass(frozen=True)
 class Step:
-    """One step. An address is a task, a URL, or `task:QUEUE/NAME` for another program's task."""
+    """One step. An address is a task, a URL, `task:QUEUE/NAME`, or a wait such as `wait:30m`."""
 
     do: Task[..., Any] | str
     undo: Task[..., Any] | str | None = None
@@ -35,6 +35,10 @@ class Step:
     """The pause before the second attempt, and the limit up to which it doubles."""
     pivot: bool = False
     """It cannot be undone. Once it may have started, only its own refusal undoes the saga."""
+    refusals: Sequence[int] = ()
+    """The HTTP statuses besides 409 that refuse it."""
+    callback: Duration | None = None
+    """How long `Sagas.answer` may take, after the task has returned or the URL has said 202."""
 
     def _fields(self, index: int) -> dict[str, object]:
         earlier = [name for name, step in self.inputs.items() if step != index]
@@ -48,6 +52,8 @@ class Step:
             "timeout_seconds": None if self.timeout is None else seconds(self.timeout),
             "pivot": self.pivot,
             "attempts": self.attempts,
+            "refusals": [*self.refusals],
+            "callback_seconds": None if self.callback is None else seconds(self.callback),
             "backoff_seconds": self.backoff and [seconds(it) for it in self.backoff],
         }
 

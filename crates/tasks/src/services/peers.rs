@@ -1,0 +1,64 @@
+//! What the coordinators of one engine tell each other, as their payloads in the election.
+
+use althing_engine_api::Error;
+use althing_engine_api::engine::Kind;
+use althing_macros::compile_once;
+use serde::{Deserialize, Serialize};
+
+use super::Coordinator;
+use super::store::OPEN_PREFIX;
+
+/// The whole payload of 53f0baca. It takes any other for that of 595b72c4, and then does not archive.
+const ARCHIVING_PAYLOAD: &[u8] = b"archives";
+
+/// What a coordinator knows, with the oldest first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Generation {
+    /// It would run an archived saga again, and drops the record of a repair.
+    WithoutArchive,
+    /// It would send a second turn beside a kept one, and reads no bodies that are stored apart.
+    WithArchive,
+    #[default]
+    Current,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Payload {
+    /// The address of its API, if that admits anybody from other machines.
+    pub(super) open_api: Option<String>,
+}
+
+impl Payload {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a payload has a form in JSON")
+    }
+}
+
+impl Coordinator {
+    /// Tells the health report that this coordinator's API admits anybody. It must not run yet.
+    #[doc(hidden)]
+    pub fn declare_open_api(&self, address: String) {
+        self.0.payload.lock().open_api = Some(address);
+    }
+
+    /// Returns what the running coordinators have [declared](Self::declare_open_api).
+    #[doc(hidden)]
+    #[compile_once]
+    pub async fn open_apis(&self) -> Result<Vec<String>, Error> {
+        let peers = self.0.client.list_members(Kind::Election, OPEN_PREFIX).await?;
+        let open_api = |payload| serde_json::from_slice::<Payload>(payload).ok()?.open_api;
+        Ok(peers.iter().filter_map(|peer| open_api(&peer.payload)).collect())
+    }
+
+    /// Returns the generation of the oldest coordinator that runs.
+    pub(super) async fn oldest_peer(&self) -> Result<Generation, Error> {
+        let peers = self.0.client.list_members(Kind::Election, OPEN_PREFIX).await?;
+        let generations = peers.iter().map(|peer| match &peer.payload[..] {
+            [] => Generation::WithoutArchive,
+            ARCHIVING_PAYLOAD => Generation::WithArchive,
+            _ => Generation::Current,
+        });
+        Ok(generations.min().unwrap_or_default())
+    }
+}
