@@ -1,41 +1,15 @@
-//! Shows that random seeds find the faults that are not mended yet, and the planted bugs.
+//! Shows that random seeds find the planted bugs.
 //!
-//! A test skips the seeds that lack the features which its fault concerns.
+//! A test skips the seeds that lack the features which its bug concerns.
 
 use althing_engine_api::support::planted::Bug;
 
-use crate::mix::{KnownFault, Mix, Switch};
+use crate::mix::{Mix, Switch};
 use crate::rules::Rule;
 use crate::runner;
 
-/// How many seeds run before a fault counts as not found.
+/// How many seeds run before a bug counts as not found.
 const RUNS_MAX: usize = 400;
-
-macro_rules! known_faults {
-    ($($test:ident: $fault:ident breaks $rule:ident with $($switch:ident),*;)*) => {$(
-        #[test]
-        #[ignore = "needs soak"]
-        fn $test() {
-            let draw = |seed| Mix::draw(seed, Some(KnownFault::$fault));
-            hunt(draw, Rule::$rule, &[$(Switch::$switch),*]);
-        }
-    )*};
-}
-
-known_faults! {
-    a_barred_step_that_counts_as_done:
-        BarredStepSucceeds breaks BooksAddUp with Sagas, EngineGoesBack;
-    a_step_that_charges_twice:
-        StepIdChanges breaks BooksAddUp with IdempotencyKeys;
-    a_settled_call_that_runs:
-        SettledCallRuns breaks SettledCallRests with OperatorSettles;
-    a_saga_whose_turn_is_taken:
-        TakenTurnStopsSaga breaks WorkEnds with OperatorReceivesTurns;
-    paused_turns_that_nobody_reports:
-        PausedTurnsAreUnseen breaks HealthNamesStall with Sagas, TurnsStayPaused;
-    a_deadline_that_comes_early:
-        DeadlineIsRoundedDown breaks DeadlineIsKept with Deadlines;
-}
 
 macro_rules! planted_bugs {
     ($($test:ident: $bug:ident breaks $rule:ident with $($switch:ident),*;)*) => {
@@ -50,7 +24,7 @@ macro_rules! planted_bugs {
         #[ignore = "needs soak"]
         fn $test() {
             let planted = || Some(stringify!($bug).to_owned());
-            let draw = |seed| Mix { planted: planted(), ..Mix::draw(seed, None) };
+            let draw = |seed| Mix { planted: planted(), ..Mix::draw(seed) };
             hunt(draw, Rule::$rule, &[$(Switch::$switch),*]);
         })*
     };
@@ -78,11 +52,11 @@ fn hunt(draw: impl Fn(u64) -> Mix, rule: Rule, switches: &[Switch]) {
         let Some((broken, what)) = runner::run(&mix).broken else { continue };
         println!("seed {} breaks {broken:?}: {what}", mix.seed);
         if broken == rule {
-            // The failure must be that of this fault.
-            let usual = runner::run(&Mix::draw(mix.seed, None));
-            assert_eq!(usual.broken, None, "seed {} fails without the fault", mix.seed);
+            // The failure must be that of this bug.
+            let usual = runner::run(&Mix::draw(mix.seed));
+            assert_eq!(usual.broken, None, "seed {} fails without the bug", mix.seed);
             return println!("found in run {runs}");
         }
     }
-    panic!("no seed finds it; a fault that is mended belongs no longer in `KnownFault`");
+    panic!("no seed finds it");
 }

@@ -96,6 +96,7 @@ async fn stall() -> Result<Vec<Part>, Error> {
     let place_order = async || sagas::place(&Coordinator::new(engine), sagas::order_count()).await;
 
     if has(Switch::TurnsStayPaused) && has(Switch::Sagas) {
+        world::meet(Switch::TurnsStayPaused);
         world::note("operator", "pauses the turns for good");
         engine.queue(TURNS_QUEUE).pause().await?;
         place_order().await?;

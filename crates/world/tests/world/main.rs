@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 use std::env;
 use std::ops::Range;
 
-use crate::mix::{KnownFault, Mix, Switch};
+use crate::mix::{Mix, Switch};
 
 const SEEDS: u64 = 500;
 /// A test stops after this many, and explains the first.
@@ -45,7 +45,7 @@ fn one_seed_gives_one_run() {
 
     let mut earlier = Vec::new();
     for seed in 0..15 {
-        let mix = Mix::draw(seed, None);
+        let mix = Mix::draw(seed);
         let verdict = runner::run(&mix);
         assert_eq!(verdict, runner::run(&mix), "seed {seed}");
         assert_ne!(verdict.timeline, earlier, "seed {seed}");
@@ -101,7 +101,7 @@ fn check(seeds: Range<u64>) {
     let mut met = BTreeMap::<Switch, u32>::new();
     let mut failed = Vec::new();
     for seed in seeds {
-        let mix = Mix::draw(seed, None);
+        let mix = Mix::draw(seed);
         let verdict = runner::run(&mix);
         if count == 1 {
             println!("{:?}\n{}", mix.switches, verdict.timeline.join("\n"));
@@ -122,7 +122,6 @@ fn check(seeds: Range<u64>) {
 
     println!("seeds that have met each feature and fault: {met:?}");
     let drawn = Switch::ALL.iter().map(|(switch, ..)| *switch);
-    let drawn = drawn.filter(|switch| KnownFault::avoided_by(*switch).is_none());
     let unmet = Vec::from_iter(drawn.filter(|switch| !met.contains_key(switch)));
     assert!(unmet.is_empty() || count < SEEDS, "no seed has met {unmet:?}");
 }

@@ -75,6 +75,9 @@ switches! {
     Pivots 40 needs Sagas,
     Deadlines 30 needs Sagas,
     IdempotencyKeys 25 needs Sagas,
+    Callbacks 30 needs Sagas,
+    LargeBodies 10 needs Sagas,
+    KeptTurns 50 needs Sagas,
     OperatorCancelsSagas 25 needs Sagas,
     OperatorSettles 30 needs Sagas,
     OperatorPausesTurns 15 needs Sagas,
@@ -119,45 +122,18 @@ impl Switch {
         [Self::Locks, Self::Queues, Self::Schedules, Self::Jobs, Self::Sagas, Self::Flows];
 }
 
-/// A fault of the library that is not mended yet. A seed avoids or overlooks it, unless it hunts
-/// that fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum KnownFault {
-    BarredStepSucceeds,
-    StepIdChanges,
-    SettledCallRuns,
-    TakenTurnStopsSaga,
-    PausedTurnsAreUnseen,
-    DeadlineIsRoundedDown,
-}
-
-impl KnownFault {
-    /// Returns the fault because of which this switch is off.
-    pub(crate) const fn avoided_by(switch: Switch) -> Option<Self> {
-        match switch {
-            Switch::IdempotencyKeys => Some(Self::StepIdChanges),
-            Switch::OperatorPurgesTurns | Switch::OperatorReceivesTurns => {
-                Some(Self::TakenTurnStopsSaga)
-            }
-            Switch::TurnsStayPaused => Some(Self::PausedTurnsAreUnseen),
-            _ => None,
-        }
-    }
-}
-
 /// All that decides one run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Mix {
     pub(crate) seed: u64,
     pub(crate) switches: BTreeSet<Switch>,
-    pub(crate) hunts: Option<KnownFault>,
     /// The name of a bug.
     pub(crate) planted: Option<String>,
 }
 
 impl Mix {
-    pub(crate) fn draw(seed: u64, hunts: Option<KnownFault>) -> Self {
-        let mut mix = Self { seed, switches: BTreeSet::new(), hunts, planted: None };
+    pub(crate) fn draw(seed: u64) -> Self {
+        let mut mix = Self { seed, switches: BTreeSet::new(), planted: None };
         let mut dice = mix.dice("switches");
 
         // A seed without a subject would test nothing.
@@ -166,9 +142,6 @@ impl Mix {
             mix.switches = drawn.map(|(switch, ..)| *switch).collect();
         }
 
-        mix.switches.retain(|switch| {
-            KnownFault::avoided_by(*switch).is_none_or(|fault| hunts == Some(fault))
-        });
         mix.without_orphans()
     }
 

@@ -11,7 +11,7 @@ use althing_spawn::simulation;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::mix::{Dice, KnownFault, Mix, Switch};
+use crate::mix::{Dice, Mix, Switch};
 use crate::rules::Rule;
 
 /// No fault starts after this time, and none lasts beyond it.
@@ -70,10 +70,6 @@ pub(crate) fn engine() -> &'static Althing {
 
 pub(crate) fn has(switch: Switch) -> bool {
     world().mix.switches.contains(&switch)
-}
-
-pub(crate) fn hunts(fault: KnownFault) -> bool {
-    world().mix.hunts == Some(fault)
 }
 
 pub(crate) fn dice(purpose: &str) -> Dice {

@@ -7,15 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing::Error;
-use althing::services::{Action, Coordinator, Operation, Plan, Repair, Status, TURNS_QUEUE};
+use althing::services::{Action, Coordinator, Operation, Plan, Repair, Reply, Status, TURNS_QUEUE};
 use althing_engine_api::sync::Mutex;
-use tokio::time::sleep;
+use serde_json::json;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{sleep, timeout};
 
 use self::shop::{Step, Undo};
 use crate::machines::{Program, Service};
-use crate::mix::{Dice, KnownFault, Switch};
+use crate::mix::{Dice, Switch};
 use crate::scenario::{insist, wait_for_end};
-use crate::world::{self, LEASE, RECOVERY_TIME, has, require};
+use crate::world::{self, LEASE, has, require};
 use crate::{driver, queues};
 
 const QUEUE: &str = "shop";
@@ -33,7 +35,11 @@ const ACTIONS: [Switch; 5] = [
 /// When the client has first tried to start each order.
 static PLACED_AT: Mutex<BTreeMap<u32, Duration>> = Mutex::new(BTreeMap::new());
 static ACCEPTED_AT: Mutex<BTreeMap<u32, Duration>> = Mutex::new(BTreeMap::new());
+/// The way to the coordinator that has started last.
+static API: Mutex<Option<mpsc::UnboundedSender<OrderRequest>>> = Mutex::new(None);
 static CANCELLED: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
+
+type OrderRequest = (u32, oneshot::Sender<()>);
 
 /// Returns the services of the shop, and that of a coordinator.
 pub(crate) fn start() -> (Vec<Service>, Service) {
@@ -50,14 +56,6 @@ pub(crate) fn start() -> (Vec<Service>, Service) {
 
 pub(crate) async fn finish() -> Result<(), Error> {
     let coordinator = Coordinator::new(world::engine());
-    // A holder can complete a turn that a failover has brought back.
-    if world::has_met(&[Switch::EngineGoesBack]) && !world::hunts(KnownFault::TakenTurnStopsSaga) {
-        sleep(RECOVERY_TIME).await;
-        for order in 0..order_count() {
-            let _ = coordinator.repair(&format!("order-{order}"), &Repair::retry()).await;
-        }
-    }
-
     for order in 0..order_count() {
         wait_for_end(async || {
             let status = status(order).await?;
@@ -79,15 +77,12 @@ pub(crate) async fn finish() -> Result<(), Error> {
     for order in 0..order_count() {
         let status = status(order).await?.expect("it has finished");
         let balances = [0, 1, 2].map(|step| shop::account(Step { order, step }).balance);
-        let right = [i32::from(status.state == "done"); 3];
-        let is_barred = (0..3).any(|step| shop::account(Step { order, step }).has_undo_row);
-        let is_known = is_barred && !world::hunts(KnownFault::BarredStepSucceeds);
-        // A saga cannot undo a step whose start the engine has lost.
-        let is_excused =
-            world::has_met(&[Switch::EngineGoesBack]) && (is_known || status.state == "undone");
+        let right = i32::from(status.state == "done");
+        let adds_up =
+            |step| balances[step] == right || is_out_of_reach(Step { order, step }, &status);
         require!(
             BooksAddUp,
-            balances == right || is_excused,
+            (0..3).all(adds_up),
             "order-{order} is {}, with {balances:?}",
             status.state
         );
@@ -103,6 +98,14 @@ pub(crate) async fn place(coordinator: &Coordinator, order: u32) -> Result<(), E
     let mut plan = Plan::new();
     for step in 0..STEP_NAMES.len() {
         let mut action = Action::task(QUEUE, &Step { order, step }).timeout(STEP_TIMEOUT);
+        if has(Switch::LargeBodies) && step == 0 {
+            world::meet(Switch::LargeBodies);
+            action =
+                action.body(&json!({ "order": order, "step": step, "note": "x".repeat(33_000) }));
+        }
+        if has_callback(step) {
+            action = action.callback(STEP_TIMEOUT);
+        }
         action = action.backoff(Duration::from_millis(200), Duration::from_secs(2));
         if is_past_pivot(step) {
             world::meet(Switch::Pivots);
@@ -130,6 +133,20 @@ fn is_past_pivot(step: usize) -> bool {
     has(Switch::Pivots) && step + 1 == STEP_NAMES.len()
 }
 
+fn has_callback(step: usize) -> bool {
+    has(Switch::Callbacks) && step == shop::CHARGE
+}
+
+/// Answers once, as a webhook does that is not repeated. The coordinator then calls again.
+async fn call_back(key: String) {
+    sleep(world::dice(&key).millis(0, 2000)).await;
+    let reply = Reply::done(&()).expect("it has a form in JSON");
+    if Coordinator::new(world::engine()).answer(&key, reply).await.is_ok() {
+        world::meet(Switch::Callbacks);
+        world::note("gateway", format_args!("answers {key}"));
+    }
+}
+
 fn deadline(order: u32) -> Option<Duration> {
     let seconds = world::dice(&format!("deadline of {order}")).between(1, 4);
     has(Switch::Deadlines).then(|| Duration::from_secs(seconds.into()))
@@ -140,15 +157,25 @@ async fn status(order: u32) -> Result<Option<Status>, Error> {
 }
 
 async fn place_orders() {
-    let coordinator = Coordinator::new(&driver::connect("client"));
+    let own = Coordinator::new(&driver::connect("client"));
     let mut dice = world::dice("pauses between orders");
     for order in 0..order_count() {
         sleep(dice.millis(0, 3000)).await;
         world::note("client", format_args!("places order-{order}"));
         PLACED_AT.lock().insert(order, world::now());
-        insist("place an order", || place(&coordinator, order)).await;
+        if !has(Switch::KeptTurns) || !place_through_coordinator(order).await {
+            insist("place an order", || place(&own, order)).await;
+        }
         ACCEPTED_AT.lock().insert(order, world::now());
     }
+}
+
+/// Asks a running coordinator, as a client of its API does. Returns whether that has accepted it.
+async fn place_through_coordinator(order: u32) -> bool {
+    let Some(api) = API.lock().clone() else { return false };
+    let (reply, response) = oneshot::channel();
+    let _ = api.send((order, reply));
+    matches!(timeout(LEASE, response).await, Ok(Ok(())))
 }
 
 async fn run_shop(program: Program) -> Result<(), Error> {
@@ -158,8 +185,34 @@ async fn run_shop(program: Program) -> Result<(), Error> {
 }
 
 async fn coordinate(program: Program) -> Result<(), Error> {
-    Coordinator::new(&program.althing).run_on(program.worker(8), Coordinator::RETENTION).await;
-    Ok(())
+    let coordinator = Coordinator::new(&program.althing);
+    let (api, mut requests) = mpsc::unbounded_channel();
+    *API.lock() = Some(api);
+
+    let accept = async {
+        while let Some((order, reply)) = requests.recv().await {
+            if place(&coordinator, order).await.is_ok() {
+                world::meet(Switch::KeptTurns);
+                let _ = reply.send(());
+            }
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = coordinator.run_on(program.worker(8), Coordinator::RETENTION) => Ok(()),
+        never = accept => never,
+    }
+}
+
+/// A saga cannot undo a step if the engine has lost its start, and a deadline, a limit or a person
+/// then ends the saga before it gets there again. Nothing tells that from a saga without a loss.
+fn is_out_of_reach(step: Step, status: &Status) -> bool {
+    let account = shop::account(step);
+    let is_unreached = status.state == "undone" && account.balance == 1 && !account.has_undo_row;
+    let was_cut_short = deadline(step.order).is_some()
+        || has(Switch::StepAttempts)
+        || CANCELLED.lock().contains(&step.order);
+    is_unreached && was_cut_short && world::has_met(&[Switch::EngineGoesBack])
 }
 
 fn check_deadline(order: u32, status: &Status) {
@@ -177,8 +230,7 @@ fn check_deadline(order: u32, status: &Status) {
     }
     world::meet(Switch::Deadlines);
 
-    let rounding = Duration::from_secs((!world::hunts(KnownFault::DeadlineIsRoundedDown)).into());
-    let earliest = PLACED_AT.lock()[&order] + time - rounding;
+    let earliest = PLACED_AT.lock()[&order] + time;
     let undos =
         (0..STEP_NAMES.len()).filter_map(|step| shop::account(Step { order, step }).first_undo);
     let is_early = undos.min().is_some_and(|undo| undo < earliest);
@@ -240,11 +292,11 @@ async fn settle_undo_of_settled_step(order: u32, status: &Status) {
 async fn settle(step: Step, operation: Operation) {
     let id = format!("order-{}", step.order);
     let repair = Repair::settle(operation, step.step, "done by hand", None);
-    if Coordinator::new(world::engine()).repair(&id, &repair).await.is_ok() {
+    if let Ok(repaired) = Coordinator::new(world::engine()).repair_and_report(&id, &repair).await {
         world::meet(Switch::OperatorSettles);
         let name = STEP_NAMES[step.step];
         world::note("operator", format_args!("settles {operation:?} {name} of {id}"));
-        shop::settle(step, operation);
+        shop::settle(step, operation, !repaired.unanswered.is_empty());
     }
 }
 

@@ -12,11 +12,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::{STEP_ATTEMPTS, STEP_NAMES};
-use crate::mix::{KnownFault, Switch};
+use crate::mix::Switch;
 use crate::world::{self, has, require};
 
-/// How long a worker may keep a call that it has claimed before it starts it.
-const CLAIM_AHEAD_TIME: Duration = Duration::from_millis(1500);
 pub(super) const CHARGE: usize = 1;
 
 static BOOKS: Mutex<BTreeMap<Step, Account>> = Mutex::new(BTreeMap::new());
@@ -53,7 +51,7 @@ pub(super) struct Account {
     pub(super) is_done_by_hand: bool,
     do_starts: u32,
     undo_starts: u32,
-    /// The call that an operator has settled, and when.
+    /// The call that an operator has settled without a warning, and when.
     settled: Option<(Operation, Duration)>,
 }
 
@@ -62,9 +60,9 @@ pub(super) fn account(step: Step) -> Account {
 }
 
 /// Makes a call by hand.
-pub(super) fn settle(step: Step, operation: Operation) {
+pub(super) fn settle(step: Step, operation: Operation, is_unanswered: bool) {
     with_account(step, |account| {
-        account.settled = Some((operation, world::now()));
+        account.settled = (!is_unanswered).then(|| (operation, world::now()));
         account.is_done_by_hand |= operation == Operation::Do;
         if operation == Operation::Do { account.apply() } else { account.undo() }
     });
@@ -86,12 +84,21 @@ pub(super) async fn apply(step: Step, process: Arc<str>, attempt: Attempt) -> Re
         return Err(Failure::reject("it is not available"));
     }
 
+    if account(step).has_undo_row {
+        world::note(&process, format_args!("bars {step:?}"));
+        return Err(Failure::reject("it is barred"));
+    }
+
     // A payment gateway has no barrier, but knows the keys of its requests.
     if step.step == CHARGE && has(Switch::IdempotencyKeys) {
         let key = attempt.message().id.clone().unwrap_or_default();
         with_account(step, |account| account.apply_once_for(key));
     } else {
         with_account(step, Account::apply);
+    }
+
+    if super::has_callback(step.step) {
+        tokio::spawn(super::call_back(attempt.message().id.clone().unwrap_or_default()));
     }
     fail_after_work(step, Operation::Do, starts)
 }
@@ -114,11 +121,10 @@ fn start(step: Step, operation: Operation, process: &str) -> u32 {
     world::note_start(process, format_args!("{operation:?} {name} of order-{}", step.order));
 
     let settled = account(step).settled.filter(|(settled, _)| *settled == operation);
-    if let Some((_, time)) = settled.filter(|_| world::hunts(KnownFault::SettledCallRuns)) {
+    if let Some((_, time)) = settled {
         let is_excused =
             world::has_met(&[Switch::Freezes, Switch::LateReplies, Switch::LateRequests]);
-        let was_claimed = world::now() < time + CLAIM_AHEAD_TIME;
-        require!(SettledCallRests, was_claimed || is_excused, "{step:?} was settled at {time:?}");
+        require!(SettledCallRests, is_excused, "{step:?} was settled at {time:?}");
     }
 
     with_account(step, |account| {
@@ -161,7 +167,11 @@ impl Account {
     }
 
     fn apply_once_for(&mut self, key: String) {
-        let is_new = !self.has_undo_row && self.idempotency_keys.insert(key);
+        // A new run of a lost saga has new keys, and a person has none.
+        let is_known =
+            self.is_done_by_hand || world::has_met(&[Switch::EngineGoesBack]) && self.has_do_row;
+        let is_new = self.idempotency_keys.insert(key) && !is_known;
+        world::meet(Switch::IdempotencyKeys);
         self.balance += i32::from(is_new);
         self.has_do_row = true;
     }
