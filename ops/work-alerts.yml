@@ -52,7 +52,7 @@ groups:
           summary: "Rows of the outbox do not reach {{ $labels.name }}"
           runbook: docs/runbook/relay.md
       - alert: AlthingSagaStuck
-        expr: max_over_time(althing_health_finding{problem=~"no_coordinator|saga_failing|long_saga"}[1m])
+        expr: max_over_time(althing_health_finding{problem=~"no_coordinator|coordinator_paused|coordinator_stalled|saga_failing|long_saga|open_api"}[1m])
         for: 5m
         annotations:
           summary: "Sagas do not end {{ $labels.name }}"

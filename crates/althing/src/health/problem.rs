@@ -144,6 +144,11 @@ problems! {
         "# failed message~ deleted by a limit";
     Expiring "expiring" Queues Warning "backlog" "# message~ expired";
     Starved "starved" Queues Warning "backlog" "# message~ replaced, and none has run";
+    CoordinatorPaused "coordinator_paused" Sagas Critical "saga"
+        "the coordinators' queue is paused, with # saga~ open";
+    CoordinatorStalled "coordinator_stalled" Sagas Critical "saga"
+        "the coordinators take no turns, with # saga~ open";
+    OpenApi "open_api" Sagas Warning "saga" "anybody who reaches this coordinator can start calls";
 }
 
 impl Problem {

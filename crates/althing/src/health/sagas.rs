@@ -4,15 +4,20 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use super::{Age, Finding, Health, Metric, Part, Problem, Report};
-use crate::Error;
-use crate::queue::Cause;
-use crate::services::{Census, Status};
+use crate::queue::{Cause, Stage};
+use crate::services::{Awaited, Census, Status, TURNS_QUEUE};
+use crate::{Error, ErrorKind};
+
+/// The number of ready turns among which it looks for the oldest.
+const SAMPLED_TURNS: usize = 100;
 
 pub(super) struct SagaSummary {
     state: &'static str,
     /// `None` if its record cannot be decoded.
     began: Option<SystemTime>,
     failure: Option<String>,
+    /// Whether it waits for a time or a callback, as its plan says.
+    is_resting: bool,
 }
 
 pub(super) async fn check(health: &Health) -> Result<Report, Error> {
@@ -57,30 +62,74 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     }
 
     let is_long = |saga: &SagaSummary| {
-        saga.state == "running" && saga.failure.is_none() && !is_younger(saga, thresholds.attempt)
+        saga.state == "running"
+            && saga.failure.is_none()
+            && !saga.is_resting
+            && !is_younger(saga, thresholds.attempt)
     };
     let long = Vec::from_iter(open.iter().filter(|(_, saga)| is_long(saga)));
 
     if !open.is_empty() && !coordinator.is_running().await? {
         report.findings.push(Finding::new(Problem::NoCoordinator, "").with_count(open.len()));
+    } else if let Some(stop) = find_stop(health).await? {
+        report.findings.push(stop.with_count(open.len()).downgrade_to_notice_if(open.is_empty()));
     } else if !long.is_empty() {
         report.findings.push(finding(Problem::LongSaga, &long));
     }
+
+    for address in unless_unavailable(coordinator.open_apis().await)? {
+        let cause = "it listens beyond loopback without --token-file".to_owned();
+        report.findings.push(Finding::new(Problem::OpenApi, &address).with_cause(cause));
+    }
     Ok(report)
+}
+
+/// Finds why the coordinators that run take no turns.
+async fn find_stop(health: &Health) -> Result<Option<Finding>, Error> {
+    let turns = health.althing().await?.queue(TURNS_QUEUE);
+    let Some(status) = unless_unavailable(turns.status().await.map(Some))? else { return Ok(None) };
+    if status.control.is_paused || status.paused_for.is_some() {
+        let cause = format!("`althing queue resume {TURNS_QUEUE}` ends the pause");
+        return Ok(Some(Finding::new(Problem::CoordinatorPaused, "").with_cause(cause)));
+    }
+
+    // A turn with a key waits for its service.
+    let ready = unless_unavailable(turns.peek_page(Stage::Ready, None, SAMPLED_TURNS).await)?;
+    let times = ready.iter().filter(|turn| turn.message.key.is_none()).filter_map(|turn| turn.time);
+    let wait =
+        times.min().map(Age::since).filter(|age| age.duration() >= health.scope.thresholds.wait);
+    let cause = "their slots are taken, or the engine fails their requests".to_owned();
+    Ok(wait
+        .map(|age| Finding::new(Problem::CoordinatorStalled, "").with_age(age).with_cause(cause)))
+}
+
+/// Sagas also run without queues, and the login can have rights only for their keys.
+fn unless_unavailable<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
+    use ErrorKind::{Denied, NotFound, Unsafe, Unsupported};
+    match result {
+        Err(error) if matches!(error.kind(), Denied | NotFound | Unsafe | Unsupported) => {
+            Ok(T::default())
+        }
+        result => result,
+    }
 }
 
 fn summarize(_: &str, status: Result<Status, Error>) -> SagaSummary {
     match status {
         Ok(Status { state, transaction, .. }) => SagaSummary {
             state,
+            is_resting: transaction.waiting.iter().any(|call| call.awaits != Awaited::Service),
             began: SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(transaction.began)),
             failure: transaction
                 .trouble
                 .first()
                 .map(|failing| format!("{:?}: {}", failing.operation, failing.error)),
         },
-        Err(error) => {
-            SagaSummary { state: "open", began: None, failure: Some(error.message().to_owned()) }
-        }
+        Err(error) => SagaSummary {
+            state: "open",
+            began: None,
+            is_resting: false,
+            failure: Some(error.message().to_owned()),
+        },
     }
 }

@@ -98,7 +98,10 @@ fn help(view: &View, finding: &Finding) -> Help {
         (_, Part::Schedules, _) => (search, on_engine("cron show").argument(name)),
         (_, Part::Shares, _) => (search, on_engine("share list")),
         (_, Part::Outbox, _) => (list, Command::on_outbox(view, "list")),
-        (NoCoordinator, ..) => (list, on_engine("txn serve")),
+        (NoCoordinator | CoordinatorStalled | OpenApi, ..) => (list, on_engine("txn serve")),
+        (CoordinatorPaused, ..) => {
+            (list, on_engine("queue resume").argument(althing::services::TURNS_QUEUE))
+        }
         (_, Part::Sagas, _) => (view.link_to("saga", name), on_engine("txn show").argument(name)),
         (InDoubt, ..) => (list, Command::plain("txn orphans").with_databases(view)),
         _ => (list, Command::doctor(view)),
@@ -171,6 +174,9 @@ const fn chinese(problem: Problem) -> Option<&'static str> {
         Problem::RelayStalled => "# 行待发送",
         Problem::RefusedRows => "# 行被拒绝",
         Problem::NoCoordinator => "没有协调者在运行，事务无法推进",
+        Problem::CoordinatorPaused => "协调者的队列已暂停，# 个事务未结束",
+        Problem::CoordinatorStalled => "协调者没有处理事务，# 个事务未结束",
+        Problem::OpenApi => "能访问此协调者的任何人都可以发起调用",
         Problem::SagaFailing => "# 个事务的调用持续失败",
         Problem::LongSaga => "# 个事务运行过久",
         Problem::InDoubt => "# 个已准备的事务仍持有锁",
