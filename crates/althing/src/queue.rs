@@ -33,3 +33,19 @@ pub use althing_work::queue::{
     headline,
     telemetry::{note_scrape, wait_for_scrapes},
 };
+
+/// Fails for a queue in which sagas or jobs keep their work, so that no operator takes it unawares.
+#[cfg(all(feature = "jobs", feature = "services"))]
+#[doc(hidden)]
+pub fn check_not_own(queue: &str) -> Result<(), crate::Error> {
+    use crate::services::{STARTS_QUEUE, TURNS_QUEUE};
+
+    let (owner, command) = match queue {
+        STARTS_QUEUE | TURNS_QUEUE => ("sagas", "txn cancel"),
+        _ if crate::jobs::is_job_queue(queue) => ("a job", "job cancel"),
+        _ => return Ok(()),
+    };
+    let message = format!("`{queue}` is Althing's own queue, and has the work of {owner}");
+    Err(crate::Error::new(crate::ErrorKind::Input, message)
+        .with_hint(format!("use `althing {command}`, or give `althing queue` the option --force")))
+}

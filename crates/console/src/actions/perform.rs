@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use althing::jobs::{Job, Status};
 use althing::kv::Write;
+use althing::queue::{Found, Stage, check_not_own};
 use althing::services::{Operation, Repair};
 use althing::{Error, ErrorKind, Queue};
 use serde_json::Value;
@@ -138,7 +139,13 @@ impl Action {
             Verb::RetryAll => queue.hasten_retries().await,
             Verb::PurgeDead => queue.purge_dead().await,
             Verb::Cancel => {
-                require(queue.cancel(self.fields.get("id")).await?.then_some(1), "message")
+                let id = self.fields.get("id");
+                if let Err(error) = check_not_own(self.name())
+                    && !matches!(queue.find(id).await?, Some(Found::Stored(Stage::Dead, _)))
+                {
+                    return Err(error);
+                }
+                require(queue.cancel(id).await?.then_some(1), "message")
             }
             _ => self.make_each_ready(queue).await,
         }

@@ -4,7 +4,7 @@ use althing::ErrorKind;
 use althing::queue::Counts;
 use clap::Args;
 
-use super::Target;
+use super::{Force, Target};
 use crate::dry_run::{self, DryRun};
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
@@ -20,6 +20,8 @@ pub(crate) struct DeleteArguments {
     if_exists: bool,
     #[command(flatten)]
     dry_run: DryRun,
+    #[command(flatten)]
+    force: Force,
 }
 
 impl DeleteArguments {
@@ -28,6 +30,9 @@ impl DeleteArguments {
         global.store.name_at_exit();
         if self.dry_run.is_on {
             return self.preview(global, |it| if dead { it.dead } else { unfinished(it) }).await;
+        }
+        if !dead {
+            self.force.check(&self.target.queue)?;
         }
         let queue = self.target.open(global).await?;
         if !self.if_exists {
@@ -43,6 +48,7 @@ impl DeleteArguments {
         if self.dry_run.is_on {
             return self.preview(global, |counts| unfinished(counts) + counts.dead).await;
         }
+        self.force.check(&self.target.queue)?;
         let queue = self.target.open(global).await?;
         let found = if self.if_exists { Ok(()) } else { queue.check_exists().await };
         // On a broker, a group that counts as missing can have left parts.

@@ -11,7 +11,8 @@ mod send;
 use std::time::Duration;
 
 use althing::Queue;
-use althing::queue::{GroupName, Message};
+use althing::queue::{GroupName, Message, check_not_own};
+use althing::tasks::binding::cancel_message;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -51,6 +52,8 @@ Example:
         /// IDs of the messages
         #[arg(value_name = "ID", required = true)]
         ids: Vec<String>,
+        #[command(flatten)]
+        force: Force,
     },
     /// Keep the consumers of a group from taking messages
     #[command(after_help = "\
@@ -111,6 +114,20 @@ pub(crate) struct Target {
     group: String,
 }
 
+/// The option of each command that takes or deletes messages.
+#[derive(Args, Debug)]
+pub(crate) struct Force {
+    /// Also on a queue in which sagas or jobs keep their work
+    #[arg(long)]
+    force: bool,
+}
+
+impl Force {
+    fn check(&self, queue: &str) -> Result<(), Failure> {
+        if self.force { Ok(()) } else { Ok(check_not_own(queue)?) }
+    }
+}
+
 impl Target {
     async fn open(&self, global: &GlobalArguments) -> Result<Queue, Failure> {
         GroupName::new(&self.queue, &self.group)?;
@@ -142,7 +159,8 @@ pub(crate) async fn run(
         QueueCommand::Show(target) => list::show(global, &target).await?,
         QueueCommand::Peek(arguments) => peek::peek(global, &arguments).await?,
         QueueCommand::Failed(arguments) => peek::dead(global, &arguments).await?,
-        QueueCommand::Cancel { target, ids } => {
+        QueueCommand::Cancel { target, ids, force } => {
+            force.check(&target.queue)?;
             global.store.name_at_exit();
             cancel(&target.open(global).await?, &ids, format).await?
         }
@@ -198,7 +216,7 @@ async fn cancel(queue: &Queue, ids: &[String], format: Format) -> Result<(), Fai
     ids.iter().try_for_each(|id| Message::validate_id(id))?;
     let mut missing = Vec::new();
     for id in ids {
-        if !queue.cancel(id).await? {
+        if !cancel_message(queue, id).await? {
             missing.push(format!("`{id}`"));
         }
     }

@@ -11,7 +11,7 @@ use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use serde_json::json;
 
-use super::{Target, message_json};
+use super::{Force, Target, message_json};
 use crate::duration;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
@@ -47,12 +47,15 @@ pub(crate) struct ReceiveArguments {
     /// Stop after this time without a message
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     wait: Option<Duration>,
+    #[command(flatten)]
+    force: Force,
 }
 
 pub(super) async fn run(
     global: &GlobalArguments,
     arguments: &ReceiveArguments,
 ) -> Result<Outcome, Failure> {
+    arguments.force.check(&arguments.target.queue)?;
     arguments.metrics.start()?;
     let count = if arguments.follow { usize::MAX } else { arguments.count.get() };
     init_logging("warn");

@@ -64,6 +64,8 @@ pub(crate) struct RunArguments {
     wait: Option<Duration>,
     #[command(flatten)]
     worker: WorkerArguments,
+    #[command(flatten)]
+    force: super::Force,
     /// Command and its arguments
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
@@ -81,6 +83,7 @@ async fn consume(global: &GlobalArguments, arguments: &RunArguments) -> Result<O
     let mut names = BTreeSet::new();
     let own = arguments.policy.over(Policy::default())?;
     for name in &arguments.queues {
+        arguments.force.check(name)?;
         if !names.insert(GroupName::new(name, &arguments.group)?) {
             return Err(Failure::usage(format!("the queue `{name}` is named twice")));
         }
