@@ -166,7 +166,7 @@ fn show(
             Ok(())
         }
         Format::Raw if is_single && !options.keys_only => {
-            print(response.kvs.first().map_or(&[], |pair| &pair.value[..]))?;
+            print(&response.kvs.first().map(show::value).unwrap_or_default())?;
             // A pipe gets the exact bytes. A terminal needs a newline before the prompt.
             if std::io::stdout().is_terminal() { print(b"\n") } else { Ok(()) }
         }

@@ -65,7 +65,7 @@ pub(crate) async fn run(
     match global.format() {
         Format::Json => print_json(show::put_json(&response))?,
         Format::Raw if arguments.prev => {
-            print(previous.first().map_or(&[], |pair| &pair.value[..]))?;
+            print(&previous.first().map(show::value).unwrap_or_default())?;
         }
         Format::Raw => print_line(show::revision(response.header.as_ref()))?,
         Format::Table => {

@@ -1,5 +1,8 @@
 //! Formats KV responses as tables, JSON and raw text.
 
+use std::borrow::Cow;
+
+use althing::services::entry_without_secrets;
 use althing_etcd_api::etcdserverpb::response_op::Response;
 use althing_etcd_api::etcdserverpb::{
     DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, TxnResponse,
@@ -25,10 +28,23 @@ fn known(number: i64) -> Option<i64> {
     (number != 0).then_some(number)
 }
 
+/// Returns the value as all commands print it. The record of a saga has its headers masked.
+pub(crate) fn value(pair: &KeyValue) -> Cow<'_, [u8]> {
+    let key = String::from_utf8_lossy(&pair.key);
+    let Some(masked) = entry_without_secrets(&key, &pair.value) else {
+        return Cow::Borrowed(&pair.value);
+    };
+    output::warn(&format!(
+        "the headers in `{}` are masked, so this is no copy",
+        key.escape_debug()
+    ));
+    Cow::Owned(masked)
+}
+
 pub(crate) fn pair_json(pair: &KeyValue) -> Value {
     json!({
         "key": json_bytes(&pair.key),
-        "value": json_bytes(&pair.value),
+        "value": json_bytes(&value(pair)),
         "create_revision": known(pair.create_revision),
         "mod_revision": pair.mod_revision,
         "version": known(pair.version),
@@ -47,7 +63,7 @@ pub(crate) fn pairs_table(pairs: &[KeyValue], keys_only: bool) -> String {
     for pair in pairs {
         let mut row = vec![printable_truncated(&pair.key, KEY_COLUMNS_MAX)];
         if !keys_only {
-            row.push(printable_truncated(&pair.value, VALUE_COLUMNS_MAX));
+            row.push(printable_truncated(&value(pair), VALUE_COLUMNS_MAX));
         }
         row.push(pair.mod_revision.to_string());
         row.extend(has_versions.then(|| pair.version.to_string()));
@@ -63,7 +79,7 @@ pub(crate) fn pairs_raw(pairs: &[KeyValue], keys_only: bool) -> Vec<u8> {
         out.extend_from_slice(&pair.key);
         if !keys_only {
             out.push(b'\t');
-            out.extend_from_slice(&pair.value);
+            out.extend_from_slice(&value(pair));
         }
         out.push(b'\n');
     }

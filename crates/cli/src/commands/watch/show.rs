@@ -4,7 +4,9 @@ use althing_etcd_api::mvccpb::event::EventType;
 use althing_etcd_api::mvccpb::{Event, KeyValue};
 use serde_json::json;
 
-use crate::commands::kv::show::{KEY_COLUMNS_MAX, VALUE_COLUMNS_MAX, pair_json};
+use crate::commands::kv::show::{
+    KEY_COLUMNS_MAX, VALUE_COLUMNS_MAX, pair_json, value as shown_value,
+};
 use crate::lease_id;
 use crate::output::{Format, escaped_json, json_bytes, printable_truncated};
 
@@ -33,7 +35,7 @@ pub(crate) fn event(event: &Event, format: Format) -> Vec<u8> {
                 "revision": pair.mod_revision,
             });
             if event.r#type() == EventType::Put {
-                object["value"] = json_bytes(&pair.value);
+                object["value"] = json_bytes(&shown_value(&pair));
                 object["version"] = json!(pair.version);
                 object["create_revision"] = json!(pair.create_revision);
                 object["lease"] = lease_id::json(pair.lease);
@@ -48,7 +50,7 @@ pub(crate) fn event(event: &Event, format: Format) -> Vec<u8> {
             for pair in event.prev_kv.iter().chain([&pair]) {
                 out.extend_from_slice(&pair.key);
                 out.push(b'\n');
-                out.extend_from_slice(&pair.value);
+                out.extend_from_slice(&shown_value(pair));
                 out.push(b'\n');
             }
             out
@@ -66,9 +68,9 @@ pub(crate) fn progress(revision: i64, format: Format) -> String {
 }
 
 fn event_row(event: &Event, pair: &KeyValue) -> String {
-    let mut value = printable_truncated(&pair.value, VALUE_COLUMNS_MAX);
+    let mut value = printable_truncated(&shown_value(pair), VALUE_COLUMNS_MAX);
     if let Some(previous) = &event.prev_kv {
-        let former = printable_truncated(&previous.value, VALUE_COLUMNS_MAX);
+        let former = printable_truncated(&shown_value(previous), VALUE_COLUMNS_MAX);
         let blank = if value.is_empty() { "" } else { " " };
         value.push_str(&format!("{blank}(was {former})"));
     }
