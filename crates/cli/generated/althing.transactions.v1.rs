@@ -51,6 +51,10 @@ pub struct Settings {
     pub inputs: ::std::collections::HashMap<::prost::alloc::string::String, u32>,
     #[prost(bool, tag = "6")]
     pub pivot: bool,
+    #[prost(uint32, repeated, tag = "7")]
+    pub refusals: ::prost::alloc::vec::Vec<u32>,
+    #[prost(double, optional, tag = "8")]
+    pub callback_seconds: ::core::option::Option<f64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Step {
@@ -89,6 +93,17 @@ pub struct ReserveRequest {
     pub body: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "5")]
     pub settings: ::core::option::Option<Settings>,
+    #[prost(string, optional, tag = "6")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AnswerRequest {
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub result: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "3")]
+    pub refusal: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReserveResponse {
@@ -319,6 +334,29 @@ pub mod transactions_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        pub async fn answer(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AnswerRequest>,
+        ) -> std::result::Result<tonic::Response<()>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/althing.transactions.v1.Transactions/Answer",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("althing.transactions.v1.Transactions", "Answer"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn get(
             &mut self,
             request: impl tonic::IntoRequest<super::Name>,
@@ -484,6 +522,10 @@ pub mod transactions_server {
         async fn cancel(
             &self,
             request: tonic::Request<super::Name>,
+        ) -> std::result::Result<tonic::Response<()>, tonic::Status>;
+        async fn answer(
+            &self,
+            request: tonic::Request<super::AnswerRequest>,
         ) -> std::result::Result<tonic::Response<()>, tonic::Status>;
         async fn get(
             &self,
@@ -791,6 +833,51 @@ pub mod transactions_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CancelSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/althing.transactions.v1.Transactions/Answer" => {
+                    #[allow(non_camel_case_types)]
+                    struct AnswerSvc<T: Transactions>(pub Arc<T>);
+                    impl<
+                        T: Transactions,
+                    > tonic::server::UnaryService<super::AnswerRequest>
+                    for AnswerSvc<T> {
+                        type Response = ();
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AnswerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Transactions>::answer(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AnswerSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

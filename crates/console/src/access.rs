@@ -10,17 +10,16 @@ use std::net::SocketAddr;
 
 use althing::{Error, ErrorKind};
 use althing_text::{host_name, is_addressed_to};
-use http::header::{AUTHORIZATION, COOKIE, HOST, ORIGIN};
+use http::header::{COOKIE, HOST, ORIGIN};
 use http::{HeaderMap, HeaderName, Uri};
-use subtle::ConstantTimeEq as _;
 
 use crate::Settings;
+use crate::token::Token;
 
-const TOKEN_BYTES: std::ops::RangeInclusive<usize> = 16..=256;
 const COOKIE_SECONDS: u32 = 30 * 24 * 3600;
 
 pub(crate) struct Access {
-    token: String,
+    token: Token,
     is_token_random: bool,
     /// The port is part of each cookie's name, because all ports of a host share their cookies.
     port: u16,
@@ -63,14 +62,7 @@ pub(crate) fn check_exposure(address: SocketAddr, settings: &Settings) -> Result
 impl Access {
     pub(crate) fn new(address: SocketAddr, settings: &Settings) -> Result<Self, Error> {
         let random = || format!("{:032x}", rand::random::<u128>());
-        let token = settings.token.clone().unwrap_or_else(random);
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~+/=".contains(&byte);
-        if !TOKEN_BYTES.contains(&token.len()) || !token.bytes().all(is_plain) {
-            return Err(Error::new(ErrorKind::Input, "the token is invalid").with_hint(
-                "use one line of 16 to 256 letters, digits and `-_.~+/=`, such as that of \
-                 `openssl rand -hex 32`",
-            ));
-        }
+        let token = Token::new(settings.token.clone().unwrap_or_else(random))?;
         let has_tls = settings.tls.is_some();
         let port = address.port();
         let public = match &settings.public_url {
@@ -96,7 +88,7 @@ impl Access {
     }
 
     pub(crate) fn url(&self) -> String {
-        let query = self.is_token_random.then(|| format!("?token={}", self.token));
+        let query = self.is_token_random.then(|| format!("?token={}", self.token.0));
         format!("{}{}/{}", self.public.origin(), self.public.prefix, query.unwrap_or_default())
     }
 
@@ -135,13 +127,12 @@ impl Access {
 
     pub(crate) fn is_token(&self, text: &str) -> bool {
         // A plus sign in an address arrives as a space.
-        text.replace(' ', "+").as_bytes().ct_eq(self.token.as_bytes()).into()
+        self.token.is(&text.replace(' ', "+"))
     }
 
     pub(crate) fn has_token(&self, headers: &HeaderMap) -> bool {
-        let bearer =
-            header(headers, AUTHORIZATION.as_str()).and_then(|it| it.strip_prefix("Bearer "));
-        self.cookies(headers, "token").chain(bearer).any(|it| self.is_token(it))
+        self.token.is_borne_by(headers)
+            || self.cookies(headers, "token").any(|it| self.is_token(it))
     }
 
     pub(crate) fn is_own_origin(&self, headers: &HeaderMap) -> bool {
@@ -182,7 +173,7 @@ impl Access {
     }
 
     pub(crate) fn set_token_cookie(&self) -> String {
-        self.set_cookie("token", &self.token)
+        self.set_cookie("token", &self.token.0)
     }
 }
 

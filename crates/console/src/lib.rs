@@ -19,7 +19,12 @@ mod pages;
 mod routes;
 mod section;
 mod servers;
+mod token;
 mod view;
+
+// The API of `althing txn serve` admits its clients in the same way.
+#[doc(hidden)]
+pub use self::{listener::tls_config, token::Token};
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

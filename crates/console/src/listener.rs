@@ -37,7 +37,8 @@ impl Listener {
         address: SocketAddr,
         tls: Option<&(String, String)>,
     ) -> Result<Self, Error> {
-        let tls = tls.map(|(chain, key)| acceptor(chain, key)).transpose()?;
+        let tls = tls.map(|(chain, key)| tls_config(chain, key)).transpose()?;
+        let tls = tls.map(|config| TlsAcceptor::from(Arc::new(config)));
         let failed = |error| {
             Error::new(ErrorKind::Server, format!("cannot listen on {address}"))
                 .with_source(error)
@@ -91,7 +92,8 @@ async fn converse(app: Arc<App>, stream: impl AsyncRead + AsyncWrite + Unpin, pe
     }
 }
 
-fn acceptor(chain: &str, key: &str) -> Result<TlsAcceptor, Error> {
+/// Takes the PEM of `--tls-cert` and `--tls-key`.
+pub fn tls_config(chain: &str, key: &str) -> Result<rustls::ServerConfig, Error> {
     let invalid = |message: &str| Error::new(ErrorKind::Input, message);
     let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>();
     let chain = chain.ok().filter(|it| !it.is_empty());
@@ -102,9 +104,8 @@ fn acceptor(chain: &str, key: &str) -> Result<TlsAcceptor, Error> {
             .with_hint("check or decrypt it with `openssl pkey`")
     })?;
     let provider = althing_tls::provider();
-    let config = rustls::ServerConfig::builder_with_provider(provider)
+    rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .and_then(|it| it.with_no_client_auth().with_single_cert(chain, key))
-        .map_err(|it| invalid("--tls-cert and --tls-key are no usable pair").with_source(it))?;
-    Ok(TlsAcceptor::from(Arc::new(config)))
+        .map_err(|it| invalid("--tls-cert and --tls-key are no usable pair").with_source(it))
 }

@@ -137,11 +137,6 @@ fn address(arguments: &ConsoleArguments) -> SocketAddr {
 }
 
 fn settings(global: &GlobalArguments, arguments: &ConsoleArguments) -> Result<Settings, Failure> {
-    let read = |option: &str, path: &Path, read: fn(&Path) -> std::io::Result<String>| {
-        let failed =
-            |it| Failure::usage(format!("cannot read {option} {}", path.display())).cause(it);
-        read(path).map_err(failed)
-    };
     let store = global.store.resolve(Need::Engine)?;
     let scope = arguments.scope.resolve(global, &store)?;
     let mut settings = Settings::new(scope.engine);
@@ -161,6 +156,16 @@ fn settings(global: &GlobalArguments, arguments: &ConsoleArguments) -> Result<Se
         settings.tls = Some((chain, read("--tls-key", key, input::read_pem)?));
     }
     Ok(settings)
+}
+
+/// Reads the file that an option names.
+pub(super) fn read(
+    option: &str,
+    path: &Path,
+    read: fn(&Path) -> std::io::Result<String>,
+) -> Result<String, Failure> {
+    let failed = |it| Failure::usage(format!("cannot read {option} {}", path.display())).cause(it);
+    read(path).map_err(failed)
 }
 
 fn parse_listen(text: &str) -> Result<SocketAddr, String> {

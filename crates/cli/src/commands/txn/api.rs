@@ -1,10 +1,12 @@
 //! The HTTP API of `althing txn serve`. `description.json` is its OpenAPI description.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use althing::services::{Coordinator, Plan, TRACE_HEADERS};
+use althing::services::{Coordinator, Plan, Reply, TRACE_HEADERS, Targets};
 use althing::{Error, ErrorKind};
-use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
+use althing_console::Token;
+use axum::extract::{DefaultBodyLimit, FromRef, Path, Query, Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
@@ -45,8 +47,21 @@ struct ShowQuery {
     wait_seconds: Option<u64>,
 }
 
+/// What both APIs serve.
+#[derive(Clone)]
+pub(super) struct Api {
+    pub(super) coordinator: Coordinator,
+    pub(super) targets: Arc<Targets>,
+}
+
+impl FromRef<Api> for Coordinator {
+    fn from_ref(api: &Api) -> Self {
+        api.coordinator.clone()
+    }
+}
+
 /// Returns the router for the HTTP and gRPC APIs.
-pub(super) fn routes(coordinator: Coordinator, hosts: AllowedHosts) -> Router {
+pub(super) fn routes(api: Api, hosts: AllowedHosts, token: Option<Token>) -> Router {
     Router::new()
         .route(
             "/openapi.json",
@@ -57,15 +72,33 @@ pub(super) fn routes(coordinator: Coordinator, hosts: AllowedHosts) -> Router {
         .route("/v1/transactions/{id}/reservations", post(reserve))
         .route("/v1/transactions/{id}/confirm", post(confirm))
         .route("/v1/transactions/{id}/cancel", post(cancel))
+        .route("/v1/calls/{id}/{branch}/{operation}", post(answer))
         .route("/v1/retry", post(retry))
         .fallback(async || StatusCode::NOT_FOUND)
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(middleware::map_response(errors_as_json))
         // gRPC is exempt: it has only POST requests, for which a browser sends `Origin`.
         .layer(middleware::from_fn_with_state(hosts, reject_unknown_hosts))
-        .route_service(grpc::PATH, grpc::service(coordinator.clone()))
+        .route_service(grpc::PATH, grpc::service(api.clone()))
         .layer(middleware::from_fn(reject_browser_requests))
-        .with_state(coordinator)
+        .layer(middleware::from_fn_with_state(token, reject_strangers))
+        .with_state(api)
+}
+
+async fn reject_strangers(
+    State(token): State<Option<Token>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if token.is_none_or(|token| token.is_borne_by(request.headers())) {
+        return next.run(request).await;
+    }
+    let message = "the token is missing or wrong; send it as `Authorization: Bearer TOKEN`";
+    if request.uri().path().starts_with(grpc::PATH.trim_end_matches("{method}")) {
+        return tonic::Status::unauthenticated(message).into_http();
+    }
+    let error = ApiError(StatusCode::UNAUTHORIZED, message.to_owned());
+    ([(header::WWW_AUTHENTICATE, "Bearer")], error).into_response()
 }
 
 async fn reject_unknown_hosts(
@@ -132,8 +165,12 @@ fn not_found(id: &str) -> ApiError {
     ApiError(StatusCode::NOT_FOUND, format!("there is no transaction {id}"))
 }
 
+fn forbid(objection: Option<String>) -> Result<(), ApiError> {
+    objection.map_or(Ok(()), |message| Err(ApiError(StatusCode::FORBIDDEN, message)))
+}
+
 async fn begin(
-    State(coordinator): State<Coordinator>,
+    State(Api { coordinator, targets }): State<Api>,
     request: HeaderMap,
     Json(body): Json<Box<RawValue>>,
 ) -> Result<(StatusCode, Response), ApiError> {
@@ -149,6 +186,7 @@ async fn begin(
         ("saga", Some(steps)) => {
             let headers = headers.as_deref().map_or("{}", RawValue::get);
             let plan = plan(steps.get(), headers, timeout, &request)?;
+            forbid(targets.objection_to_plan(&plan))?;
             if let Some(limit) = wait_seconds.map(Duration::from_secs) {
                 let status = coordinator.start_and_wait(&id, plan, limit).await?;
                 return Ok((StatusCode::CREATED, json_response(status.outcome_to_json())));
@@ -208,10 +246,11 @@ async fn forget(State(coordinator): State<Coordinator>, Path(id): Path<String>) 
 }
 
 async fn reserve(
-    State(coordinator): State<Coordinator>,
+    State(Api { coordinator, targets }): State<Api>,
     Path(id): Path<String>,
     Json(reservation): Json<Box<RawValue>>,
 ) -> ApiResult {
+    forbid(targets.objection_to_reservation(reservation.get()))?;
     Ok(Json(json!({ "branch": coordinator.reserve_json(&id, reservation.get()).await? })))
 }
 
@@ -223,6 +262,17 @@ async fn confirm(State(coordinator): State<Coordinator>, Path(id): Path<String>)
 async fn cancel(State(coordinator): State<Coordinator>, Path(id): Path<String>) -> ApiResult {
     coordinator.cancel(&id).await?;
     Ok(Json(json!({})))
+}
+
+async fn answer(
+    State(coordinator): State<Coordinator>,
+    Path(key): Path<Vec<String>>,
+    Json(reply): Json<Box<RawValue>>,
+) -> ApiResult {
+    match coordinator.answer(&key.join("/"), Reply::from_json(reply.get())?).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => Err(not_found(&key[0])),
+        answered => Ok(answered.map(|()| Json(json!({})))?),
+    }
 }
 
 async fn retry(State(coordinator): State<Coordinator>) -> ApiResult {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use althing::services::{Coordinator, Status as TransactionStatus};
+use althing::services::{Reply, Status as TransactionStatus};
 use althing::{Error, ErrorKind};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -10,10 +10,10 @@ use tonic::{Request, Response, Status};
 
 use self::protocol::transactions_server::{Transactions, TransactionsServer};
 use self::protocol::{
-    BeginRequest, FindRequest, ListResponse, Name, ReserveRequest, ReserveResponse, Settings,
-    SubmitRequest, Transaction, WaitRequest,
+    AnswerRequest, BeginRequest, FindRequest, ListResponse, Name, ReserveRequest, ReserveResponse,
+    Settings, SubmitRequest, Transaction, WaitRequest,
 };
-use super::api::{BODY_BYTES_MAX, TCC_TIMEOUT_DEFAULT, plan};
+use super::api::{Api, BODY_BYTES_MAX, TCC_TIMEOUT_DEFAULT, plan};
 use super::listing::ListArguments;
 
 #[allow(warnings, reason = "generated code")]
@@ -24,12 +24,12 @@ mod protocol {
 /// The route that matches every gRPC method.
 pub(super) const PATH: &str = "/althing.transactions.v1.Transactions/{method}";
 
-/// Returns the gRPC service for `coordinator`.
-pub(super) fn service(coordinator: Coordinator) -> TransactionsServer<Service> {
-    TransactionsServer::new(Service(coordinator)).max_decoding_message_size(BODY_BYTES_MAX)
+/// Returns the gRPC service of the API.
+pub(super) fn service(api: Api) -> TransactionsServer<Service> {
+    TransactionsServer::new(Service(api)).max_decoding_message_size(BODY_BYTES_MAX)
 }
 
-pub(super) struct Service(Coordinator);
+pub(super) struct Service(Api);
 
 type ApiResult<T> = Result<Response<T>, Status>;
 
@@ -44,6 +44,10 @@ fn to_status(error: Error) -> Status {
 
 fn not_found(id: &str) -> Status {
     Status::not_found(format!("there is no transaction {id}"))
+}
+
+fn forbid(objection: Option<String>) -> Result<(), Status> {
+    objection.map_or(Ok(()), |message| Err(Status::permission_denied(message)))
 }
 
 fn parse_body(text: &str) -> Result<&RawValue, Status> {
@@ -72,6 +76,8 @@ fn branch_json(
     fields["backoff_seconds"] = json!(Some(settings.backoff_seconds).filter(|it| !it.is_empty()));
     fields["attempts"] = json!(settings.attempts);
     fields["pivot"] = json!(settings.pivot);
+    fields["refusals"] = json!(settings.refusals);
+    fields["callback_seconds"] = json!(settings.callback_seconds);
     fields["inputs"] = json!(settings.inputs);
     Ok(format!(r#"{{"body":{},{}"#, parse_body(body)?, &fields.to_string()[1..]))
 }
@@ -91,44 +97,63 @@ impl Transactions for Service {
         let steps = format!("[{}]", steps.join(","));
         let timeout = timeout_seconds.map(Duration::from_secs);
         let plan = plan(&steps, &json!(headers).to_string(), timeout, &metadata.into_headers());
-        self.0.start(&id, plan.map_err(to_status)?).await.map_err(to_status)?;
+        let plan = plan.map_err(to_status)?;
+        forbid(self.0.targets.objection_to_plan(&plan))?;
+        self.0.coordinator.start(&id, plan).await.map_err(to_status)?;
         Ok(Response::new(()))
     }
 
     async fn begin(&self, request: Request<BeginRequest>) -> ApiResult<()> {
         let BeginRequest { id, timeout_seconds } = request.into_inner();
         let timeout = timeout_seconds.map_or(TCC_TIMEOUT_DEFAULT, Duration::from_secs);
-        self.0.begin(&id, timeout).await.map_err(to_status)?;
+        self.0.coordinator.begin(&id, timeout).await.map_err(to_status)?;
         Ok(Response::new(()))
     }
 
     async fn reserve(&self, request: Request<ReserveRequest>) -> ApiResult<ReserveResponse> {
-        let ReserveRequest { id, confirm, cancel, body, settings } = request.into_inner();
-        let reservation =
-            branch_json(json!({ "confirm": confirm, "cancel": cancel }), settings, &body)?;
-        let branch = self.0.reserve_json(&id, &reservation).await.map_err(to_status)?;
+        let ReserveRequest { id, confirm, cancel, body, settings, name } = request.into_inner();
+        let reservation = branch_json(
+            json!({ "confirm": confirm, "cancel": cancel, "name": name }),
+            settings,
+            &body,
+        )?;
+        forbid(self.0.targets.objection_to_reservation(&reservation))?;
+        let branch = self.0.coordinator.reserve_json(&id, &reservation).await.map_err(to_status)?;
         Ok(Response::new(ReserveResponse { branch: branch as u64 }))
     }
 
     async fn confirm(&self, request: Request<Name>) -> ApiResult<()> {
-        self.0.confirm(&request.into_inner().id).await.map_err(to_status)?;
+        self.0.coordinator.confirm(&request.into_inner().id).await.map_err(to_status)?;
         Ok(Response::new(()))
     }
 
     async fn cancel(&self, request: Request<Name>) -> ApiResult<()> {
-        self.0.cancel(&request.into_inner().id).await.map_err(to_status)?;
+        self.0.coordinator.cancel(&request.into_inner().id).await.map_err(to_status)?;
         Ok(Response::new(()))
+    }
+
+    async fn answer(&self, request: Request<AnswerRequest>) -> ApiResult<()> {
+        let AnswerRequest { key, result, refusal } = request.into_inner();
+        let reply =
+            format!(r#"{{"result":{},"refusal":{}}}"#, parse_body(&result)?, json!(refusal));
+        match self.0.coordinator.answer(&key, Reply::from_json(&reply).map_err(to_status)?).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Err(Status::not_found(error.to_string()))
+            }
+            answered => answered.map(Response::new).map_err(to_status),
+        }
     }
 
     async fn get(&self, request: Request<Name>) -> ApiResult<Transaction> {
         let id = request.into_inner().id;
-        let found = self.0.status(&id).await.map_err(to_status)?;
+        let found = self.0.coordinator.status(&id).await.map_err(to_status)?;
         Ok(Response::new(transaction_to_proto(&found.ok_or_else(|| not_found(&id))?)))
     }
 
     async fn wait(&self, request: Request<WaitRequest>) -> ApiResult<Transaction> {
         let WaitRequest { id, seconds } = request.into_inner();
-        let found = self.0.wait(&id, Duration::from_secs(seconds)).await.map_err(to_status)?;
+        let found =
+            self.0.coordinator.wait(&id, Duration::from_secs(seconds)).await.map_err(to_status)?;
         Ok(Response::new(transaction_to_proto(&found.ok_or_else(|| not_found(&id))?)))
     }
 
@@ -138,8 +163,13 @@ impl Transactions for Service {
 
     async fn find(&self, request: Request<FindRequest>) -> ApiResult<ListResponse> {
         let FindRequest { state, limit, after } = request.into_inner();
-        let wanted = ListArguments { state, limit: limit.map(|it| it as usize), after };
-        let found = wanted.find(&self.0).await.map_err(to_status)?;
+        let wanted = ListArguments {
+            state,
+            limit: limit.map(|it| it as usize),
+            after,
+            ..ListArguments::default()
+        };
+        let found = wanted.find(&self.0.coordinator).await.map_err(to_status)?;
         Ok(Response::new(ListResponse {
             transactions: found.iter().map(transaction_to_proto).collect(),
         }))
@@ -147,14 +177,14 @@ impl Transactions for Service {
 
     async fn forget(&self, request: Request<Name>) -> ApiResult<()> {
         let id = request.into_inner().id;
-        if self.0.forget(&id).await.map_err(to_status)? {
+        if self.0.coordinator.forget(&id).await.map_err(to_status)? {
             return Ok(Response::new(()));
         }
         Err(not_found(&id))
     }
 
     async fn retry(&self, _: Request<()>) -> ApiResult<()> {
-        self.0.retry();
+        self.0.coordinator.retry();
         Ok(Response::new(()))
     }
 }

@@ -1,7 +1,9 @@
 //! `althing txn`: coordinates sagas and TCC transactions, and resolves prepared transactions in
 //! databases.
 
+mod access;
 mod api;
+mod cancel;
 mod grpc;
 mod hosts;
 mod listing;
@@ -24,6 +26,7 @@ use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
 use crate::output::{Format, confirm, print_json};
+use cancel::CancelArguments;
 use listing::ListArguments;
 use orphans::{OrphansArguments, ResolveArguments, SweepArguments};
 use repair::{RedirectArguments, RetryArguments, SettleArguments};
@@ -40,7 +43,8 @@ pub(crate) enum TxnCommand {
     #[command(after_help = "\
 An `althing txn serve` on the same engine executes the saga. By default each step waits for the
 previous one. A step can also have `after`, `inputs`, `headers`, `timeout_seconds`, `attempts`,
-`backoff_seconds` and `pivot`. The address of a task is task:QUEUE/NAME.
+`backoff_seconds`, `refusals`, `callback_seconds` and `pivot`. The address of a task is
+task:QUEUE/NAME, and wait:30m only waits.
 
 Example:
   althing txn submit order-17 --engine sqlite:txn.db <<'EOF'
@@ -61,9 +65,8 @@ Example:
     Redirect(RedirectArguments),
     /// Mark a call as done by hand
     Settle(SettleArguments),
-    /// Cancel and roll back an unfinished transaction
-    #[command(after_help = "Example:\n  althing txn cancel order-17 --engine sqlite:txn.db")]
-    Cancel(IdArguments),
+    /// Cancel and roll back unfinished transactions
+    Cancel(CancelArguments),
     /// Delete the record of a finished transaction; automatic after a week
     #[command(after_help = "Example:\n  althing txn delete order-17 --engine sqlite:txn.db")]
     #[command(alias = "forget")]
@@ -113,14 +116,7 @@ pub(crate) async fn run(global: &GlobalArguments, command: TxnCommand) -> Result
         TxnCommand::Retry(arguments) => repair::retry(global, arguments).await,
         TxnCommand::Redirect(arguments) => repair::redirect(global, arguments).await,
         TxnCommand::Settle(arguments) => repair::settle(global, arguments).await,
-        TxnCommand::Cancel(IdArguments { id }) => {
-            global.store.name_at_exit();
-            let coordinator = coordinator(global).await?;
-            coordinator.status(&id).await?.ok_or_else(|| not_found(&id))?;
-            coordinator.cancel(&id).await?;
-            confirm(global.format(), &format!("cancelled `{id}`"));
-            print_if_json(global, &json!({ "cancelled": id }))
-        }
+        TxnCommand::Cancel(arguments) => cancel::run(global, arguments).await,
         TxnCommand::Delete(IdArguments { id }) => {
             global.store.name_at_exit();
             let is_gone = coordinator(global).await?.forget(&id).await?;

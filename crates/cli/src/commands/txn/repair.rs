@@ -9,7 +9,7 @@ use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::input;
 use crate::outcome::Outcome;
-use crate::output::confirm;
+use crate::output::{confirm, warn};
 
 type Call = (Operation, usize);
 
@@ -66,7 +66,8 @@ pub(crate) struct RedirectArguments {
 /// Arguments of `althing txn settle`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The transaction goes on as if the service had answered with success.
+The transaction goes on as if the service had answered with success. A task that waits is withdrawn.
+An attempt that may still run gets a warning, so settle first, and do the work by hand then.
 
 Example:
   althing txn settle order-17 --call undo:1 --reason 'refunded by bank transfer'")]
@@ -135,10 +136,15 @@ async fn apply(
 ) -> Result<Outcome, Failure> {
     global.store.name_at_exit();
     let coordinator = coordinator(global).await?;
+    let mut unanswered = Vec::new();
     let count = match &id {
         Some(id) => {
             coordinator.status(id).await?.ok_or_else(|| not_found(id))?;
-            coordinator.repair(id, repair).await.map(|()| 1)?
+            let repaired = coordinator.repair_and_report(id, repair).await?;
+            unanswered.extend(
+                repaired.unanswered.iter().map(|(operation, step)| format!("{operation}:{step}")),
+            );
+            1
         }
         None => coordinator.repair_all(repair).await?,
     };
@@ -149,7 +155,15 @@ async fn apply(
         (None, _) => format!("{count} transactions"),
     };
     confirm(global.format(), &format!("{done} {subject}"));
-    print_if_json(global, &json!({ done: count }))
+    if unanswered.is_empty() {
+        return print_if_json(global, &json!({ done: count }));
+    }
+
+    let calls = unanswered.join(" and ");
+    warn(&format!(
+        "an attempt at {calls} has no answer, and can still take effect; check its service"
+    ));
+    print_if_json(global, &json!({ done: count, "unanswered": unanswered }))
 }
 
 /// The error of a value parser would quote the secret.

@@ -11,13 +11,14 @@ use althing_process::signals::Signals;
 use clap::Args;
 use tokio::net::TcpListener;
 
-use super::api;
+use super::access::{AccessArguments, TlsListener};
+use super::api::{self, Api};
 use super::hosts::HostArguments;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::logging::with_logging;
 use crate::outcome::Outcome;
-use crate::output::remark;
+use crate::output::{remark, warn};
 use crate::{duration, input, monitoring};
 
 /// Maximum time for the running calls at shutdown, and then for leaving the election.
@@ -36,19 +37,20 @@ engine responds and the coordinator can take work.
 
 Examples:
   althing txn serve --engine sqlite:txn.db
-  althing txn serve --engine etcd://a,b,c --listen 0.0.0.0:7070 --allow-host txn.example.com
+  althing txn serve --engine etcd://a,b,c --listen 0.0.0.0:7070 --token-file token
   curl -X POST localhost:7070/v1/transactions -H 'content-type: application/json' -d '{
     \"id\": \"order-17\", \"kind\": \"saga\",
     \"steps\": [ { \"do\": \"http://stock/take\", \"undo\": \"http://stock/put-back\" } ] }'")]
 pub(crate) struct ServeArguments {
-    /// Address to listen on. There is no authentication: any client can make the coordinator call
-    /// any URL
+    /// Address to listen on
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7070")]
     #[arg(value_parser = input::parse_normalized::<SocketAddr>)]
     listen: SocketAddr,
     #[command(flatten)]
+    access: AccessArguments,
+    #[command(flatten)]
     hosts: HostArguments,
-    /// Transactions whose calls run at the same time; one service gets a quarter
+    /// Transactions whose calls run at the same time; one path gets a quarter
     #[arg(short = 'j', long, value_name = "COUNT", default_value_t = SLOTS)]
     slots: NonZero<u32>,
     /// How long a finished transaction is kept, and its ID drops duplicates
@@ -65,7 +67,11 @@ pub(super) async fn run(
 }
 
 async fn serve(global: &GlobalArguments, arguments: ServeArguments) -> Result<Outcome, Failure> {
-    let ServeArguments { listen, hosts, slots, retention } = arguments;
+    let ServeArguments { listen, access, hosts, slots, retention } = arguments;
+    let token = access.token()?;
+    let targets = access.targets()?;
+    let tls = access.tls()?;
+
     let monitor = monitoring::install()?;
     let althing = global.connect_when_free().await?;
     let coordinator = Coordinator::new(&althing);
@@ -75,11 +81,24 @@ async fn serve(global: &GlobalArguments, arguments: ServeArguments) -> Result<Ou
     let address = listener.local_addr().map_err(|error| {
         Failure::new(Kind::Other, format!("cannot listen on {listen}")).cause(error)
     })?;
-    remark(format_args!("serving transactions at http://{address}/v1/transactions"));
+
+    if token.is_none() && !address.ip().to_canonical().is_loopback() {
+        warn("anybody who reaches this address can start any call or task; add --token-file");
+        coordinator.declare_open_api(address.to_string());
+    }
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    remark(format_args!("serving transactions at {scheme}://{address}/v1/transactions"));
     monitor.set_started();
+
     let mut signals = Signals::listen()?;
-    let routes = api::routes(coordinator.clone(), hosts.into());
-    let service = axum::serve(listener, routes.merge(probes(monitor, coordinator.clone())));
+    let api = Api { coordinator: coordinator.clone(), targets: targets.into() };
+    let routes = api::routes(api, hosts.into(), token).merge(probes(monitor, coordinator.clone()));
+    let service = async {
+        match tls {
+            Some(tls) => axum::serve(TlsListener::new(listener, tls), routes).await,
+            None => axum::serve(listener, routes).await,
+        }
+    };
     let worker = Worker::new(slots.get()).grace(SHUTDOWN_TIMEOUT);
     let stop = async {
         signals.received().await;

@@ -1,8 +1,10 @@
 //! The output of `althing txn list` and `althing txn show`.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use althing::services::{Coordinator, FailingCall, Operation, Status, Workflow, without_secrets};
+use althing::services::{
+    Awaited, Coordinator, FailingCall, Operation, Status, Workflow, without_secrets,
+};
 
 use super::listing::list_json;
 use super::not_found;
@@ -55,6 +57,17 @@ pub(super) fn details(format: Format, status: &Status) -> Result<Outcome, Failur
         if let Some((.., address)) = due.iter().find(|it| it.1 == *branch) {
             print_escaped(&format!("   {operation}:{branch} calls {}", without_secrets(address)))?;
         }
+    }
+    for call in &transaction.waiting {
+        let until =
+            call.until.and_then(|seconds| UNIX_EPOCH.checked_add(Duration::from_secs(seconds)));
+        let until = until.map(|time| format!(" until {}", humantime::format_rfc3339(time)));
+        let awaited = match call.awaits {
+            Awaited::Callback => " for its callback",
+            Awaited::Service => " behind other calls that its service has not answered",
+            _ => "",
+        };
+        print_escaped(&format!("{}  waits{awaited}{}", call.branch, until.unwrap_or_default()))?;
     }
     if let Some(reason) = &transaction.reason {
         print_escaped(&format!("reason: {reason}"))?;

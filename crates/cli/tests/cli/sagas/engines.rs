@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use althing::outbox::Outbox;
-use althing::services::{Action, Census, Coordinator, Operation, Repair, TURNS_QUEUE};
+use althing::services::{Action, Census, Coordinator, Operation, Repair};
 use althing::work::Worker;
 use althing::{Althing, ErrorKind, Page};
 use althing_conformance::{connect, servers};
@@ -88,15 +88,6 @@ async fn serve(url: &str, retention: Duration) -> Worker {
     let own = worker.clone();
     tokio::spawn(async move { coordinator.run_on(own, retention).await });
     worker
-}
-
-#[tokio::test]
-async fn a_saga_whose_message_is_lost_runs() {
-    let service = Service::start().await;
-    let althing = Althing::in_memory();
-    Coordinator::new(&althing).start("a", plan([service.step("take")])).await.expect("it is valid");
-    assert_eq!(althing.queue(TURNS_QUEUE).purge().await.expect("a response"), 1);
-    ends(&running(&althing), "a", "done").await;
 }
 
 #[tokio::test]

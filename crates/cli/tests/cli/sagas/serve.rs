@@ -10,16 +10,21 @@ use crate::support::{Background, althing, feed, http, stderr, wait_until};
 use crate::txn::protocol;
 
 /// A running coordinator.
-struct Server {
-    process: Background,
-    port: u16,
-    folder: TempDir,
+pub(super) struct Server {
+    pub(super) process: Background,
+    pub(super) port: u16,
+    pub(super) folder: TempDir,
 }
 
 impl Server {
-    fn start(variables: &[(&str, &str)]) -> Self {
+    pub(super) fn start(variables: &[(&str, &str)]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let mut command = txn(&folder, &["serve", "--listen", "127.0.0.1:0"]);
+        Self::start_in(folder, "--listen 127.0.0.1:0", variables)
+    }
+
+    pub(super) fn start_in(folder: TempDir, options: &str, variables: &[(&str, &str)]) -> Self {
+        let mut command = txn(&folder, &["serve"]);
+        command.args(options.split(' '));
         command.envs(variables.iter().copied());
         let process = Background::of(command);
         let line = process.wait_for_error("/v1/transactions");
@@ -32,20 +37,26 @@ impl Server {
         http(self.port, "POST", &format!("/v1/transactions{path}"), body).expect("a response").0
     }
 
-    /// Runs `althing txn`, checks its exit code, and returns all that it prints.
-    fn run(&self, line: &str, code: i32) -> String {
-        let output = feed(&mut txn(&self.folder, &Vec::from_iter(line.split(' '))), b"");
+    pub(super) fn run(&self, line: &str, code: i32) -> String {
+        self.command(&format!("txn {line}"), code)
+    }
+
+    /// Runs `althing`, checks its exit code, and returns all that it prints.
+    pub(super) fn command(&self, line: &str, code: i32) -> String {
+        let mut command = althing();
+        command.current_dir(&self.folder).args(["--engine", "sqlite:db"]).args(line.split(' '));
+        let output = feed(&mut command, b"");
         let printed = format!("{}{}", String::from_utf8_lossy(&output.stdout), stderr(&output));
         assert_eq!(output.status.code(), Some(code), "{line}: {printed}");
         assert!(!printed.contains("hunter"), "{printed}");
         printed
     }
 
-    fn shows(&self, id: &str, part: &str) {
+    pub(super) fn shows(&self, id: &str, part: &str) {
         wait_until(part, || self.run(&format!("show {id}"), 0).contains(part));
     }
 
-    fn submit(&self, id: &str, steps: &str) -> u16 {
+    pub(super) fn submit(&self, id: &str, steps: &str) -> u16 {
         self.post("", &format!(r#"{{"kind": "saga", "id": "{id}", "steps": [{steps}]}}"#))
     }
 }
@@ -245,4 +256,44 @@ async fn an_operator_gets_a_stuck_saga_to_its_end() {
     server.process.signal(rustix::process::Signal::TERM);
     let (code, log) = server.process.ended();
     assert!(code == Some(0) && log.contains("keeps failing") && !log.contains("hunter"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_filter_selects_the_sagas_to_cancel() {
+    let service = Service::start().await;
+    let server = Server::start(&[]);
+    for (id, path, is_pivot) in [
+        ("a1", "down/bank", false),
+        ("a2", "down/bank", true),
+        ("a3", "down/banking", false),
+        ("b1", "down/bank", false),
+    ] {
+        let step = json!({ "do": service.at(path), "pivot": is_pivot });
+        assert_eq!(server.submit(id, &step.to_string()), 201);
+    }
+
+    let filter = format!("--prefix a --service {}", service.at("down/bank"));
+    assert_eq!(server.run(&format!("list {filter}"), 0), "a1\trunning\na2\trunning\n");
+    server.run(&format!("cancel {filter}"), 2);
+    server.run(&format!("cancel --all {filter} --older-than 1h"), 3);
+    assert!(server.run(&format!("cancel --all {filter}"), 0).contains("1 of them go on"));
+    assert_eq!(server.run("list --state undone", 0), "a1\tundone\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_answers_later_through_the_api() {
+    let service = Service::start().await;
+    let server = Server::start(&[]);
+    let step = json!({ "do": service.at("status/202"), "callback_seconds": 9000 });
+    let answer = |id: &str| {
+        http(server.port, "POST", &format!("/v1/calls/{id}/0/do"), "{}").expect("a response").0
+    };
+    for id in ["a", "b"] {
+        assert_eq!(server.submit(id, &step.to_string()), 201);
+        server.shows(id, "0  waits for its callback until");
+    }
+
+    assert_eq!([answer("a"), answer("c")], [200, 404]);
+    server.run("show a --wait 90s", 0);
+    assert!(server.run("settle b --call do:0 --reason cash", 0).contains("do:0 has no answer"));
 }

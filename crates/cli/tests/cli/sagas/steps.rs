@@ -12,9 +12,7 @@ use althing::work::{Attempt, Failure, Worker};
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::{Service, ends, plan, running, until};
-
-const BRIEF: Duration = Duration::from_millis(20);
+use super::{BRIEF, Service, ends, fails_with, plan, running, until};
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Charge {
@@ -34,14 +32,6 @@ async fn charge(task: Charge, calls: Arc<AtomicU32>, attempt: Attempt) -> Result
         (_, 100..) => Err(Failure::reject("too much")),
         (_, cents) => Ok(attempt.set_result(&[cents])?),
     }
-}
-
-async fn fails_with(coordinator: &Coordinator, id: &str, error: &str) {
-    let status = async || coordinator.status(id).await.expect("a response").expect("it exists");
-    until(error, async || {
-        status().await.transaction.trouble.iter().any(|it| it.error.contains(error))
-    })
-    .await;
 }
 
 #[tokio::test]
@@ -83,6 +73,34 @@ async fn a_task_without_a_worker_waits_once_and_is_withdrawn() {
     until("no late task", async || counts("post").await.ready == 0).await;
     let undone = ends(&coordinator, "a", "undone").await;
     assert_eq!(undone.transaction.work.branch_states(), [("unknown", "task:post/ship")]);
+}
+
+#[tokio::test]
+async fn a_repair_withdraws_a_task_without_a_coordinator_and_names_one_that_runs() {
+    let althing = Althing::in_memory();
+    let client = Coordinator::new(&althing);
+    let worker = Worker::new(4);
+    let queues = ["waits", "runs"].map(|id| althing.queue(id));
+    let send = async {
+        for (id, queue) in ["waits", "runs"].iter().zip(&queues) {
+            client
+                .start(id, plan([Action::new(format!("task:{id}/a"))]))
+                .await
+                .expect("it is valid");
+            until(id, async || queue.counts().await.expect("a response").ready == 1).await;
+        }
+        worker.stop();
+    };
+    tokio::join!(client.run_on(worker.clone(), Duration::MAX), send);
+    let consumer = queues[1].consumer().start().await.expect("it starts");
+    let _running = consumer.receive().await.expect("the task");
+
+    let settle = Repair::settle(Operation::Do, 0, "in cash", None);
+    for (id, unanswered) in [("waits", &[][..]), ("runs", &[(Operation::Do, 0)])] {
+        let repaired = client.repair_and_report(id, &settle).await.expect("it is due");
+        let counts = althing.queue(id).counts().await.expect("a response");
+        assert_eq!((&repaired.unanswered[..], counts.ready + counts.leased), (unanswered, 0));
+    }
 }
 
 #[tokio::test]
@@ -194,6 +212,11 @@ fn a_mistake_in_a_step_is_named_without_its_secrets() {
         (json!({ "do": url, "pivot": true, "after": [] }), "wait for all earlier"),
         (json!({ "do": url, "pivot": true, "attempts": 1 }), "neither it nor"),
         (json!({ "do": url, "attempts": 0 }), "one attempt"),
+        (json!({ "do": url, "refusals": [200] }), "from 300"),
+        (json!({ "do": url, "name": "a" }), "only a reservation"),
+        (json!({ "do": url, "stored_apart": true }), "unknown field"),
+        (json!({ "do": "wait:30" }), "with its unit"),
+        (json!({ "do": "wait:1s", "undo": url }), "without `undo`"),
         (json!({ "do": url, "after": [], "inputs": { "a": 0 } }), "does not wait"),
         (json!({ "do": url, "body": { "a": 1 }, "inputs": { "a": 0 } }), "both"),
     ] {

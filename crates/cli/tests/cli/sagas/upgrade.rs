@@ -88,6 +88,8 @@ async fn the_released_coordinator_and_client_work_beside_this_one() {
     let both = ends(&coordinator, "both", "done").await;
     submit("both", "take");
     assert_eq!(ends(&coordinator, "both", "done").await, both);
+    let settle = Repair::settle(Operation::Do, 0, "in cash", None);
+    coordinator.repair("stuck", &settle).await.expect_err("the old one would forget it");
     drop(old);
 
     submit("later", "ship");
