@@ -1,4 +1,4 @@
-"""Compares sagas of three steps with DTM's, and beside many finished ones, in turn.
+"""Compares sagas of three steps with DTM's, beside finished ones and beside hung ones, in turn.
 
     python3 bench/sagas.py --althing target/release/althing
 
@@ -15,9 +15,11 @@ import statistics
 import subprocess
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import chdir
 from pathlib import Path
 from typing import NamedTuple
+from urllib.request import Request, urlopen
 
 from namespaces import leave_the_network
 
@@ -74,6 +76,7 @@ def main() -> None:
     parser.add_argument("--engines", nargs="+", default=["postgres", "redis"])
     parser.add_argument("--clients", nargs="+", type=int, default=[1, 64, 256])
     parser.add_argument("--finished", type=int, default=1_000_000)
+    parser.add_argument("--hung", type=int, default=20_000)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=4)
     options = parser.parse_args()
@@ -87,6 +90,8 @@ def main() -> None:
             compare_with_dtm(options, engine, Path(dtm))
             if options.finished:
                 compare_with_full(options, engine)
+            if options.hung:
+                compare_with_hung(options, engine)
 
 
 def compare_with_dtm(options: argparse.Namespace, engine: str, dtm: Path) -> None:
@@ -120,6 +125,26 @@ def compare_with_full(options: argparse.Namespace, engine: str) -> None:
                     side.load(clients, 1)
                     own.append(side.load(clients, options.seconds))
         report(f"{engine}, {clients} clients", runs)
+
+
+def compare_with_hung(options: argparse.Namespace, engine: str) -> None:
+    """The sides follow each other, because the waiting sagas would slow another coordinator too."""
+    with Processes() as processes, socket.create_server(("127.0.0.1", 0), backlog=4096) as hung:
+        side = start_althing(processes, engine, options.althing)
+        side.load(1, 1)
+        alone = [side.load(1, options.seconds) for _ in range(options.rounds)]
+        step = {"do": f"http://127.0.0.1:{hung.getsockname()[1]}/charge", "body": BODY}
+
+        def submit(number: int) -> None:
+            saga = json.dumps({"id": f"hung-{number}", "kind": "saga", "steps": [step]}).encode()
+            url = f"http://127.0.0.1:{side.port}{side.path}"
+            urlopen(Request(url, saga, {"content-type": "application/json"})).close()
+
+        with ThreadPoolExecutor(16) as pool:
+            list(pool.map(submit, range(options.hung)))
+        # The coordinator looks at each waiting saga once a minute.
+        runs = [side.load(1, 75 / options.rounds) for _ in range(options.rounds)]
+        report(f"{engine}, 1 client", {"alone": alone, f"beside {options.hung:,} hung": runs})
 
 
 def copy_finished(url: str, count: int, program: Path) -> None:

@@ -63,7 +63,7 @@ impl Attempts {
     }
 
     /// Makes the next attempt due now.
-    pub(super) const fn make_due(&mut self) {
+    const fn make_due(&mut self) {
         self.is_accepted = false;
         self.is_sent = false;
         self.until = 0;
@@ -139,7 +139,7 @@ impl Record {
                 return true;
             }
             AttemptEvent::Sent => return false,
-            AttemptEvent::Accepted => return self.await_callback(call, callback_time),
+            AttemptEvent::Accepted => return self.await_callback(seen, callback_time),
         };
 
         match answer {
@@ -203,6 +203,14 @@ impl Record {
         }
     }
 
+    /// Makes the calls that wait for a callback again.
+    pub(super) fn end_callback_waits(&mut self) {
+        for attempts in self.attempts.iter_mut().filter(|attempts| attempts.is_accepted) {
+            attempts.serial = attempts.serial.wrapping_add(1);
+            attempts.make_due();
+        }
+    }
+
     /// Prepares a call for a new address. A task at the old one is withdrawn by the next turn.
     pub(super) fn abandon_attempt(&mut self, call: Call) {
         let mut attempts = self.attempts_for(call);
@@ -239,17 +247,18 @@ impl Record {
         self.attempts.push(attempts);
     }
 
-    /// Returns whether that wait is new.
-    fn await_callback(&mut self, call: Call, time: Duration) -> bool {
-        let attempts = self.attempts_for(call);
-        if !attempts.is_accepted {
+    /// Returns whether that wait is new. A reply that has become the turn arrives at each wake-up.
+    fn await_callback(&mut self, seen: Attempts, time: Duration) -> bool {
+        let attempts = self.attempts_for(seen.call);
+        let is_new = !attempts.is_accepted && attempts.serial == seen.serial;
+        if is_new {
             self.set_attempts(Attempts {
                 is_sent: true,
                 is_accepted: true,
                 ..attempts.with_wait(time)
             });
         }
-        !attempts.is_accepted
+        is_new
     }
 
     /// Records a failed attempt. After the last one, the saga rolls back.

@@ -135,7 +135,7 @@ impl Repair {
         if matches!(self.0, Change::Retry) {
             let due = record.due_calls();
             record.done_by_hand.retain(|step| !due.contains(&(Operation::Undo, *step)));
-            record.attempts.iter_mut().for_each(|attempts| attempts.is_accepted = false);
+            record.end_callback_waits();
         }
         self.apply(record)
     }

@@ -54,6 +54,7 @@ impl Rule {
                 | Self::RateLimit
                 | Self::RunningLimit
                 | Self::PauseIsKept
+                | Self::SettledCallRests
                 | Self::TickOnce
                 | Self::BackoffIsKept
                 | Self::NoTickSkipped

@@ -104,7 +104,7 @@ class Sagas:
         self._native.cancel(self._connection(), id).wait()
 
     def answer(self, key: str, result: object = None, *, refusal: str | None = None) -> None:
-        """Answers a step that has a `callback`. Raises `Aborted` if its saga does not wait for that.
+        """Answers a step that has a `callback`. Raises `Aborted` unless its saga waits for that.
 
         Args:
             key: The ID of the step's task, its `Idempotency-Key`, or `ID/STEP/do`.

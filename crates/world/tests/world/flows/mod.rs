@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing::tasks::{DeadTask, State, Status, Submitted};
+use althing::tasks::{DeadTask, State, Status, Submitted, Task as _};
 use althing::work::{Attempt, Failure};
 use althing::{Althing, Error};
 use althing_engine_api::sync::Mutex;
@@ -192,6 +192,12 @@ fn check_ending(plan: &Plan, status: &Status) {
 async fn work(program: Program) -> Result<(), Error> {
     let mourn = async |dead: DeadTask| {
         world::note("hook", format_args!("{:?} is dead: {}", dead.message.id, dead.failure));
+        // Crashes can use up the attempts of an alert that was sent.
+        if dead.task == Alert::NAME {
+            let call: Value = serde_json::from_slice(&dead.message.body).expect("it is JSON");
+            let submission = serde_json::from_value(call["kwargs"]["submission"].clone());
+            note(submission.expect("an alert has that field"), |facts| facts.alerts += 1);
+        }
         MOURNED.lock().extend(dead.message.id);
     };
     let backoff = Duration::from_millis(300);

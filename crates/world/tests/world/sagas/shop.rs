@@ -97,7 +97,8 @@ pub(super) async fn apply(step: Step, process: Arc<str>, attempt: Attempt) -> Re
         with_account(step, Account::apply);
     }
 
-    if super::has_callback(step.step) {
+    let is_callback_lost = starts == 1 && dice.percent(30);
+    if super::has_callback(step.step) && !is_callback_lost {
         tokio::spawn(super::call_back(attempt.message().id.clone().unwrap_or_default()));
     }
     fail_after_work(step, Operation::Do, starts)
