@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use althing::transaction::{
-    Connection, Database, Dialect, Outcome, Protocol, StatementError, Transactions,
+    Connection, Database, Dialect, Outcome, Postgres, Protocol, StatementError, Transactions,
 };
 use althing_conformance::TEST_TIMEOUT;
 use althing_conformance::bank::{Bank, CoordinatorProcess, Decider, retry};
@@ -45,9 +45,15 @@ pub(crate) async fn any_prepared_name_is_listed_and_resolved(bank: Bank) {
         // The branch is attached to its connection until the server has closed that.
         retry(async || mysql.resolve(name, false).await).await;
     }
+
+    bank.in_postgres("CREATE ROLE green LOGIN; GRANT ALL ON althing_transactions TO green").await;
+    let url = bank.postgres_url.replacen("//postgres", "//green", 1);
+    let other_role = Postgres::connect("green", &url).await.expect("it may log in");
     for name in [r"it's a \", "althing:0000000000000001-0000000000000002-3:1@x'; SELECT '"] {
         bank.in_postgres(&format!("BEGIN; {WRITE}; PREPARE TRANSACTION $${name}$$")).await;
         assert_eq!(postgres.prepared().await.expect("a list")[0].name(), name);
+        let refusal = other_role.resolve(name, false).await.expect_err(name);
+        assert!(refusal.message.contains("connect as `postgres`"), "{refusal}");
         postgres.resolve(name, false).await.expect(name);
     }
     assert_eq!(bank.prepared().await, [""; 0]);

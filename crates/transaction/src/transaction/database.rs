@@ -152,7 +152,10 @@ impl<C: Connection> Database<C> {
                 code: None,
                 message: format!("`{name}` is not a valid name of a prepared transaction"),
             })?;
-        self.0.run_even_if_blocked(&statement).await.map(|_| ())
+        match self.0.run_even_if_blocked(&statement).await {
+            Ok(_) => Ok(()),
+            Err(error) => Err(self.0.name_owning_role(name, error).await),
+        }
     }
 }
 
@@ -287,8 +290,11 @@ impl<C: Connection> DatabaseState<C> {
     }
 
     /// PostgreSQL lets only that role and superusers finish a branch, and names neither.
-    async fn name_owning_role(&self, branch: &BranchId, error: StatementError) -> StatementError {
-        let found = self.run_even_if_blocked(&select_owning_role_sql(branch)).await;
+    async fn name_owning_role(&self, name: &str, error: StatementError) -> StatementError {
+        if !error.has_code(SQLSTATE_NO_PRIVILEGE) {
+            return error;
+        }
+        let found = self.run_even_if_blocked(&select_owning_role_sql(name)).await;
         let Some(role) = found.unwrap_or_default().concat().pop() else { return error };
         let message =
             format!("{error}; connect as `{role}`, which has prepared it, or as a superuser");
@@ -516,10 +522,7 @@ impl<C: Connection> Resolver for DatabaseState<C> {
                 }
                 Err(error)
             }
-            Err(error) if error.has_code(SQLSTATE_NO_PRIVILEGE) => {
-                Err(self.name_owning_role(branch, error).await)
-            }
-            Err(error) => Err(error),
+            Err(error) => Err(self.name_owning_role(&branch.gid(), error).await),
         }
     }
 

@@ -494,8 +494,8 @@ fn postgres_literal(text: &str) -> String {
 }
 
 /// Selects the role that has prepared a branch on PostgreSQL.
-pub(super) fn select_owning_role_sql(branch: &BranchId) -> String {
-    format!("SELECT owner FROM pg_prepared_xacts WHERE gid = {}", postgres_literal(&branch.gid()))
+pub(super) fn select_owning_role_sql(name: &str) -> String {
+    format!("SELECT owner FROM pg_prepared_xacts WHERE gid = {}", postgres_literal(name))
 }
 
 fn xid_literal(branch: &BranchId) -> String {
