@@ -1,4 +1,4 @@
-//! The turns that a coordinator takes without a message, such as the first of a saga that it accepts.
+//! The turns that a coordinator takes without a message, such as the first of a saga it accepts.
 //!
 //! Such a turn rewrites its record now and then, so that the sweep knows it to be alive. It becomes
 //! a message once it has to wait.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Coordinator;
 use super::store::OPEN_PREFIX;
 
-/// The whole payload of 53f0baca. It takes any other for that of 595b72c4, and then does not archive.
+/// The whole payload of 53f0baca. Beside any other, it leaves the archive to its peers.
 const ARCHIVING_PAYLOAD: &[u8] = b"archives";
 
 /// What a coordinator knows, with the oldest first.

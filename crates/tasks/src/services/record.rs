@@ -25,8 +25,8 @@ const RECORD_BYTES_MAX: usize = 512 << 10;
 
 /// One struct has the fields of both kinds, because serde keeps no JSON text in a tagged enum.
 ///
-/// 595b72c4 reads the fields up to `trouble`, and 53f0baca those up to `ended`. Both drop the others
-/// when they write.
+/// 595b72c4 reads the fields up to `trouble`, and 53f0baca those up to `ended`. Both drop the
+/// others when they write.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) kind: Kind,
@@ -164,7 +164,7 @@ impl Record {
         if self.run.is_empty() { id.to_owned() } else { format!("{id}.{}", self.run) }
     }
 
-    /// Returns the key that all attempts at a call share. It also names the call's row in a barrier.
+    /// Returns the key that all attempts at a call share. It also names a barrier's row.
     pub(super) fn call_key(&self, id: &str, (operation, number): Call) -> String {
         format!("{}/{number}/{operation}", self.transaction_header_value(id))
     }

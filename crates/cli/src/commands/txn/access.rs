@@ -87,7 +87,8 @@ impl axum::serve::Listener for TlsListener {
                 (stream, peer) = axum::serve::Listener::accept(&mut self.socket), if has_room => {
                     let _ = stream.set_nodelay(true);
                     let handshake = timeout(HANDSHAKE_TIMEOUT, self.acceptor.accept(stream));
-                    self.handshakes.spawn_boxed(async move { Some((handshake.await.ok()?.ok()?, peer)) });
+                    let connection = async move { Some((handshake.await.ok()?.ok()?, peer)) };
+                    self.handshakes.spawn_boxed(connection);
                 }
                 Some(ended) = self.handshakes.join_next() => {
                     if let Ok(Some(connection)) = ended {

@@ -5,7 +5,7 @@ use std::pin::pin;
 
 use althing::services::{Coordinator, Status, Workflow};
 use althing::{ErrorKind, Page};
-use clap::{ArgGroup, Args};
+use clap::Args;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde_json::json;
 
@@ -21,7 +21,7 @@ const CANCELS_MAX: usize = 64;
 
 /// Arguments of `althing txn cancel`.
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("selection").required(true)), after_help = "\
+#[command(after_help = "\
 `althing txn list` takes the same filters, and so shows what they select.
 
 Examples:
@@ -29,10 +29,11 @@ Examples:
   althing txn cancel --all --service http://bank --older-than 1h")]
 pub(crate) struct CancelArguments {
     /// Transaction ID
-    #[arg(group = "selection", conflicts_with_all = ["prefix", "service", "older_than"])]
+    #[arg(required_unless_present = "all")]
+    #[arg(conflicts_with_all = ["all", "prefix", "service", "older_than"])]
     id: Option<String>,
     /// All unfinished transactions that the filters select
-    #[arg(long, group = "selection")]
+    #[arg(long)]
     all: bool,
     #[command(flatten)]
     filter: Filter,

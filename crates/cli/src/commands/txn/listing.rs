@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use althing::services::{Coordinator, Status, strip_address_prefix};
 use althing::{Error, ErrorKind, Page};
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde::Deserialize;
 
@@ -36,10 +37,10 @@ pub(crate) struct ListArguments {
 #[derive(Args, Debug, Default)]
 pub(super) struct Filter {
     /// Only IDs with this start
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     prefix: Option<String>,
     /// Only those with a due call whose address has this start
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     service: Option<String>,
     /// Only those that began longer ago
     #[arg(long, value_name = "TIME", value_parser = duration::parse_age)]

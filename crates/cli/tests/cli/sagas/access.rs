@@ -25,7 +25,8 @@ async fn the_api_takes_a_token_over_tls_and_calls_only_its_targets() {
         fs::write(folder.path().join(name), format!("{text}\r\n")).expect("it is writable");
     }
     let options = format!(
-        "--listen 127.0.0.1:0 --token-file token --tls-cert chain --tls-key key --allow-target {},task:mail",
+        "--listen 127.0.0.1:0 --token-file token --tls-cert chain --tls-key key \
+         --allow-target {},task:mail",
         service.at("bank"),
     );
     let server = Server::start_in(folder, &options, &[]);

@@ -275,6 +275,7 @@ async fn a_filter_selects_the_sagas_to_cancel() {
     let filter = format!("--prefix a --service {}", service.at("down/bank"));
     assert_eq!(server.run(&format!("list {filter}"), 0), "a1\trunning\na2\trunning\n");
     server.run(&format!("cancel {filter}"), 2);
+    server.run("cancel --all --prefix=", 2);
     server.run(&format!("cancel --all {filter} --older-than 1h"), 3);
     assert!(server.run(&format!("cancel --all {filter}"), 0).contains("1 of them go on"));
     assert_eq!(server.run("list --state undone", 0), "a1\tundone\n");
