@@ -22,6 +22,8 @@ const REASON_BYTES_MAX: usize = 1000;
 /// results are under [`RESULT_BYTES_MAX`].
 const RESULTS_BYTES_MAX: usize = 4 * RESULT_BYTES_MAX;
 
+const EARLY_REFUSAL_REASON: &str = "it is refused, but an earlier attempt may still arrive";
+
 /// The state of a call that has failed, or that waits for a task, a callback or a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Attempts {
@@ -96,6 +98,13 @@ impl Record {
             return false;
         }
 
+        let has_waited = seen.is_accepted && matches!(event, AttemptEvent::Overdue { .. });
+        if let Some(reason) = self.pending_refusal.take_if(|_| has_waited) {
+            self.attempts.retain(|attempts| attempts.call != call);
+            self.record_answer(call, Some(reason));
+            return true;
+        }
+
         let branch = &self.branches()[number];
         let callback_time = branch.callback_time().unwrap_or_default();
         let timeout = branch.timeout(operation);
@@ -117,7 +126,7 @@ impl Record {
             AttemptEvent::Answered(StepAnswer::Refused(reason))
                 if self.awaits_late_request(call) =>
             {
-                Err(format!("it is refused, but an earlier attempt may still arrive: {reason}"))
+                Err(format!("{EARLY_REFUSAL_REASON}: {reason}"))
             }
             AttemptEvent::Answered(StepAnswer::Done(result)) => {
                 self.keep_result(call, result).map(|()| None)
@@ -144,6 +153,7 @@ impl Record {
 
         match answer {
             Ok(refusal) => {
+                self.pending_refusal = None;
                 self.attempts.retain(|attempts| attempts.call != call);
                 self.record_answer(call, refusal);
             }
@@ -203,8 +213,19 @@ impl Record {
         }
     }
 
+    /// Keeps a callback's refusal until no earlier request can arrive. Its sender does not repeat it.
+    pub(super) fn refuse_later(&mut self, call: Call, reason: &str) {
+        let attempts = self.attempts_for(call).with_wait(self.time_of_late_requests());
+        self.set_attempts(Attempts { is_sent: true, is_accepted: true, ..attempts });
+        self.pending_refusal = Some(shorten_reason(reason));
+        self.report(call, shorten_reason(&format!("{EARLY_REFUSAL_REASON}: {reason}")), true);
+    }
+
     /// Makes the calls that wait for a callback again.
     pub(super) fn end_callback_waits(&mut self) {
+        if self.pending_refusal.is_some() {
+            return;
+        }
         for attempts in self.attempts.iter_mut().filter(|attempts| attempts.is_accepted) {
             attempts.serial = attempts.serial.wrapping_add(1);
             attempts.make_due();
@@ -284,6 +305,10 @@ impl Record {
         let is_lasting = attempts.was_overdue
             || failures >= FAILURE_REPORT_THRESHOLDS.0
             || pause >= FAILURE_REPORT_THRESHOLDS.1;
+        self.report(call, error, is_lasting);
+    }
+
+    fn report(&mut self, call @ (operation, branch): Call, error: String, is_lasting: bool) {
         if let Some(reported) = self.trouble.iter_mut().find(|failing| failing.call() == call) {
             reported.error = error;
         } else if is_lasting && self.trouble.len() < REPORTED_CALLS_MAX {

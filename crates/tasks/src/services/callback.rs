@@ -1,16 +1,21 @@
 //! The answer of a service that has accepted a call, and has done its work later.
 
+use std::time::Duration;
+
 use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::attempts::AttemptEvent;
-use super::body::invalid_json_error;
+use super::body::{self, invalid_json_error};
 use super::machines::Call;
 use super::record::Record;
-use super::{Coordinator, check_id};
+use super::{Coordinator, Operation, check_id, secrets};
 use crate::tasks::step::StepAnswer;
+
+/// The least pause after a refusal that cannot undo the saga. A status shows such a failure at once.
+const REFUSED_CALL_PAUSE: Duration = Duration::from_secs(1);
 
 /// What a service says in [`Coordinator::answer`].
 #[derive(Clone, Debug)]
@@ -98,23 +103,47 @@ impl Record {
         let is_refusal = matches!(answer, StepAnswer::Refused(_));
         let is_settled = self.settled.contains(&number) && !is_refusal;
         if is_settled || self.answers.contains(&(operation, number, is_refusal)) {
-            return Ok(());
+            return if self.differs_from_result(call, answer) {
+                aborted("has another result")
+            } else {
+                Ok(())
+            };
         }
-        if !self.due_calls().contains(&call) {
+        if !self.due_calls().contains(&call) || self.has_expired() {
             return aborted(
                 "is not due: it has not started, has another answer, or is rolled back",
             );
         }
 
-        // The service can still mend its answer, so that is no failed attempt.
-        if let StepAnswer::Done(result) = answer {
-            self.clone()
-                .keep_result(call, result.clone())
-                .map_err(|fault| Error::new(ErrorKind::Input, fault))?;
+        let attempts = self.attempts_for(call);
+        match answer {
+            StepAnswer::Refused(reason) if !self.is_refusable(call) => {
+                self.apply_event(
+                    attempts,
+                    AttemptEvent::Deferred(reason.clone(), REFUSED_CALL_PAUSE),
+                );
+            }
+            StepAnswer::Refused(reason) if self.awaits_late_request(call) => {
+                self.refuse_later(call, reason)
+            }
+            answer => {
+                // The service can still mend its answer, so that is no failed attempt.
+                if let StepAnswer::Done(result) = answer {
+                    let kept = self.clone().keep_result(call, result.clone());
+                    kept.map_err(|fault| Error::new(ErrorKind::Input, fault))?;
+                }
+                self.apply_event(attempts, AttemptEvent::Answered(answer.clone()));
+            }
         }
-        self.apply_event(self.attempts_for(call), AttemptEvent::Answered(answer.clone()));
         self.renew_turn();
         Ok(())
+    }
+
+    fn differs_from_result(&self, (operation, number): Call, answer: &StepAnswer) -> bool {
+        let stored = self.results.get(&number).filter(|_| operation == Operation::Do);
+        let (Some(stored), StepAnswer::Done(Some(given))) = (stored, answer) else { return false };
+        let is_same = body::normalize(given.get()).is_ok_and(|given| given.get() == stored.get());
+        !is_same && !stored.get().contains(secrets::MASK)
     }
 }
 
@@ -129,4 +158,49 @@ fn parse_key(key: &str) -> Result<(&str, Call), Error> {
         Error::new(ErrorKind::Input, "the key of the call is invalid")
             .with_hint("give its idempotency key, or write ID/STEP/do")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::services::{Action, Plan};
+
+    #[tokio::test(start_paused = true)]
+    async fn the_refusal_of_a_pivot_is_kept_until_no_earlier_request_can_arrive() {
+        althing_engine_api::clock::follow_paused_time();
+        let pivot = Action::new("http://bank/").pivot().callback(Duration::from_hours(1));
+        let mut record = Plan::new().step(pivot).into_record().expect("it is valid");
+        let call = (Operation::Do, 0);
+        let overdue = || AttemptEvent::Overdue { is_queued: false };
+        for event in [overdue(), AttemptEvent::Accepted] {
+            record.apply_event(record.attempts_for(call), event);
+        }
+
+        record
+            .apply_callback(call, &StepAnswer::Refused("declined".to_owned()))
+            .expect("it is due");
+        assert!(
+            record.certain_outcome().is_none() && record.trouble[0].error.ends_with("declined")
+        );
+
+        let wait = record.wake_time() - crate::services::record::unix_time();
+        assert!(wait <= Duration::from_secs(300));
+        tokio::time::advance(wait).await;
+        record.apply_event(record.attempts_for(call), overdue());
+        assert_eq!(
+            (record.certain_outcome(), record.reason.as_deref()),
+            (Some(false), Some("declined"))
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_answer_after_the_deadline_is_refused_also_without_a_coordinator() {
+        althing_engine_api::clock::follow_paused_time();
+        let limit = Duration::from_secs(5);
+        let plan = Plan::new().step(Action::new("http://bank/").callback(limit)).undo_after(limit);
+        let mut record = plan.into_record().expect("it is valid");
+
+        tokio::time::advance(limit).await;
+        record.apply_callback((Operation::Do, 0), &StepAnswer::Done(None)).expect_err("it is late");
+    }
 }

@@ -69,6 +69,10 @@ impl Record {
         self.branches()[number].pivot && unix_time().as_secs() < self.pivot_requests.arrive_until
     }
 
+    pub(super) fn time_of_late_requests(&self) -> Duration {
+        Duration::from_secs(self.pivot_requests.arrive_until).saturating_sub(unix_time())
+    }
+
     fn is_http_pivot(&self, (_, number): Call) -> bool {
         let step = &self.branches()[number];
         step.pivot && step.has_url()

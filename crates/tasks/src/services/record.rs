@@ -91,6 +91,9 @@ pub(super) struct Record {
     /// The key of the turn's message, while it is [parked](super::parking).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lane: Option<String>,
+    /// The refusal that a callback has given its pivot. It counts once no request can arrive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) pending_refusal: Option<String>,
     /// The number of reservations that it had when its client began it again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) earlier_reservations: Option<usize>,

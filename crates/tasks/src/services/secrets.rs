@@ -10,7 +10,7 @@ use super::headers::Headers;
 use super::record::Record;
 use super::store::OPEN_PREFIX;
 
-const MASK: &str = "***";
+pub(super) const MASK: &str = "***";
 /// A shorter value is no secret, and hiding it would garble a text.
 const SECRET_BYTES_MIN: usize = 6;
 /// A header with one of these in its name is a credential. The value of another, such as a tenant's

@@ -61,12 +61,23 @@ async fn a_step_answers_through_a_callback() {
         ends(&coordinator, "paid", "done").await;
     }
     service.receives(r#"{"payment":19.90}"#).await;
-    assert_eq!(answer(key, r#"{"refusal": "no"}"#).await, Err(ErrorKind::Aborted));
+    for other in [r#"{"refusal": "no"}"#, r#"{"result": 1}"#] {
+        assert_eq!(answer(key, other).await, Err(ErrorKind::Aborted));
+    }
 
     assert_eq!(answer("refused/0/do", r#"{"refusal": "no"}"#).await, Ok(()));
     ends(&coordinator, "refused", "undone").await;
     coordinator.cancel("late").await.expect("it waits");
     assert_eq!(answer("late/0/do", r#"{"result": 1}"#).await, Err(ErrorKind::Aborted));
+
+    let steps = [
+        Action::new(service.at("ship")).pivot(),
+        Action::new(service.at("status/202")).callback(LONG),
+    ];
+    coordinator.start("past", plan(steps)).await.expect("it is valid");
+    awaits(&coordinator, "past", Awaited::Callback).await;
+    assert_eq!(answer("past/1/do", r#"{"refusal": "no address"}"#).await, Ok(()));
+    fails_with(&coordinator, "past", "no address").await;
 
     coordinator.start("silent", plan([later(BRIEF).attempts(1)])).await.expect("it is valid");
     let reason = ends(&coordinator, "silent", "undone").await.transaction.reason;
