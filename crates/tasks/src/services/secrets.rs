@@ -41,7 +41,12 @@ pub(super) fn text_without_secrets(text: &str, url: &Url, headers: &Headers) -> 
         of_url.flat_map(|value| [value.into(), percent_decode_str(value).decode_utf8_lossy()]);
     let words =
         headers.0.values().flat_map(|value| value.split([' ', ';', '=', ','])).map(Into::into);
-    of_url.chain(words).fold(text.to_owned(), |text, secret| mask(text, &secret))
+    let secrets = Vec::from_iter(of_url.chain(words));
+
+    // Letters and digits stay the same in every escaped form, as in a URL or in HTML.
+    let pieces =
+        secrets.iter().flat_map(|secret| secret.split(|letter: char| !letter.is_alphanumeric()));
+    secrets.iter().map(|secret| &**secret).chain(pieces).fold(text.to_owned(), mask)
 }
 
 impl Record {
@@ -77,4 +82,21 @@ fn mask(text: String, secret: &str) -> String {
     let in_json = secret.replace('\\', r"\\").replace('"', r#"\""#);
     let forms = [in_json.replace('/', r"\/"), in_json, secret.to_owned()];
     forms.iter().fold(text, |text, form| text.replace(form, MASK))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_masked_in_any_escaped_form() {
+        let url = "http://bank/".parse().expect("a URL");
+        let headers = Headers([("key".to_owned(), "hunter2/hunter3+4=".to_owned())].into());
+        for quoted in
+            ["hunter2%2Fhunter3%2B4%3D", "hunter2&#x2F;hunter3+4=", r"hunter2\/hunter3\u002B4="]
+        {
+            let shown = text_without_secrets(&format!("bad key {quoted}"), &url, &headers);
+            assert!(shown.starts_with("bad key ***") && !shown.contains("hunter"), "{shown}");
+        }
+    }
 }
