@@ -1,51 +1,91 @@
 //! Keeps the large bodies of an open saga under a key of their own, so that no step rewrites them.
 //!
 //! The first turn that writes the record moves them. The archive has the whole record again.
+//!
+//! An earlier version can still read and cancel such a saga. It must not send the placeholder of a
+//! body, so the addresses of that step get a scheme which it cannot call.
+
+use std::collections::BTreeMap;
 
 use althing_engine_api::Error;
 use serde_json::value::RawValue;
 
-use super::record::{Kind, Record, undecodable_error};
+use super::Operation;
+use super::branch::Branch;
+use super::record::{Record, undecodable_error};
 
 /// Each key continues with the ID and the run.
 pub(super) const BODIES_PREFIX: &str = "althing/saga-bodies/";
-/// Smaller bodies cost less to rewrite than a further key does.
+/// A smaller body stays in the record.
+const LARGE_BODY_BYTES_MIN: usize = 256;
+/// Fewer bytes of large bodies cost less to rewrite than a further key does.
 const APART_BYTES_MIN: usize = 32 << 10;
+const PLACEHOLDER: &str = r#"{"althing-stored-apart":true}"#;
+const GUARD_SCHEME: &str = "needs-althing-0.3:";
+
+impl Branch {
+    pub(super) fn lacks_body(&self) -> bool {
+        self.body.get() == PLACEHOLDER
+    }
+
+    fn has_large_body(&self) -> bool {
+        self.body.get().len() >= LARGE_BODY_BYTES_MIN
+    }
+
+    fn change_addresses(&mut self, change: fn(&str) -> String) {
+        for operation in [Operation::Do, Operation::Undo] {
+            if let Some(address) = self.address(operation) {
+                self.set_address(operation, change(address));
+            }
+        }
+    }
+}
 
 impl Record {
     pub(super) fn has_large_bodies(&self) -> bool {
-        let bytes: usize = self.steps.iter().map(|step| step.body.get().len()).sum();
-        self.kind == Kind::Saga && bytes >= APART_BYTES_MIN
+        let large = self.steps.iter().filter(|step| step.has_large_body());
+        large.map(|step| step.body.get().len()).sum::<usize>() >= APART_BYTES_MIN
     }
 
     pub(super) fn lacks_bodies(&self) -> bool {
-        self.steps.iter().any(|step| step.stored_apart)
+        self.steps.iter().any(Branch::lacks_body)
     }
 
     pub(super) fn encode_bodies(&self) -> Vec<u8> {
-        let bodies = Vec::from_iter(self.steps.iter().map(|step| &step.body));
+        let large = self.steps.iter().enumerate().filter(|(_, step)| step.has_large_body());
+        let bodies = BTreeMap::from_iter(large.map(|(number, step)| (number, &step.body)));
         serde_json::to_vec(&bodies).expect("bodies are JSON")
     }
 
     pub(super) fn encode_without_bodies(&self) -> Vec<u8> {
         let mut rest = self.clone();
-        for step in &mut rest.steps {
-            step.body = Box::default();
-            step.stored_apart = true;
+        for step in rest.steps.iter_mut().filter(|step| step.has_large_body()) {
+            step.body = RawValue::from_string(PLACEHOLDER.to_owned()).expect("it is JSON");
+            step.change_addresses(|address| format!("{GUARD_SCHEME}{address}"));
         }
         rest.encode()
     }
 
-    pub(super) fn restore_bodies(&mut self, id: &str, stored: &[u8]) -> Result<(), Error> {
-        let bodies: Vec<Box<RawValue>> =
-            serde_json::from_slice(stored).map_err(|error| undecodable_error(id, error))?;
-        if bodies.len() != self.steps.len() {
-            return Err(undecodable_error(id, serde::de::Error::custom("a body is missing")));
-        }
+    /// Only a finished saga can do without them.
+    pub(super) fn restore_bodies(&mut self, id: &str, stored: Option<&[u8]>) -> Result<(), Error> {
+        let mut bodies: BTreeMap<usize, Box<RawValue>> =
+            serde_json::from_slice(stored.unwrap_or(b"{}"))
+                .map_err(|error| undecodable_error(id, error))?;
 
-        for (step, body) in self.steps.iter_mut().zip(bodies) {
-            step.body = body;
-            step.stored_apart = false;
+        for (number, step) in
+            self.steps.iter_mut().enumerate().filter(|(_, step)| step.lacks_body())
+        {
+            step.change_addresses(|address| address.trim_start_matches(GUARD_SCHEME).to_owned());
+            match bodies.remove(&number) {
+                Some(body) => step.body = body,
+                None if self.ended.is_some() => {}
+                None => {
+                    return Err(undecodable_error(
+                        id,
+                        serde::de::Error::custom("a body is missing"),
+                    ));
+                }
+            }
         }
         Ok(())
     }

@@ -56,9 +56,6 @@ pub(super) struct Branch {
     /// By which a client that runs again finds its reservation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) name: Option<String>,
-    /// Only in the store: the body is under [another key](super::bodies).
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) stored_apart: bool,
 }
 
 impl Branch {
@@ -92,6 +89,11 @@ impl Branch {
 
     pub(super) fn has_url(&self) -> bool {
         self.addresses().any(|(_, address)| is_url(address))
+    }
+
+    /// Returns whether it has a field that makes an earlier version pass over its record.
+    pub(super) const fn needs_current_coordinator(&self) -> bool {
+        !self.refusals.is_empty() || self.callback_seconds.is_some() || self.name.is_some()
     }
 
     pub(super) fn timeout(&self, operation: Operation) -> Duration {
@@ -154,8 +156,8 @@ impl Branch {
         if !self.refusals.is_empty() && !self.action.as_deref().is_some_and(is_url) {
             return Some("has refusals, which only the URL of a step can give");
         }
-        if self.stored_apart {
-            return Some("has the unknown field `stored_apart`");
+        if self.lacks_body() {
+            return Some("has a body that Althing reserves for itself");
         }
 
         let mut waits = self.addresses().filter(|(_, address)| is_wait(address));

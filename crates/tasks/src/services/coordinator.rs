@@ -230,7 +230,7 @@ impl Coordinator {
     /// Returns the earlier record, if this request repeats another.
     pub(super) async fn create(&self, id: &str, record: &Record) -> Result<Option<Record>, Error> {
         check_id(id)?;
-        self.require_queues_for_tasks(&record.steps).await?;
+        self.check_support(&record.steps).await?;
 
         loop {
             let place = self.0.find_place();
@@ -308,9 +308,17 @@ impl Coordinator {
         remaining
     }
 
-    pub(super) async fn require_queues_for_tasks(&self, branches: &[Branch]) -> Result<(), Error> {
+    pub(super) async fn check_support(&self, branches: &[Branch]) -> Result<(), Error> {
         if branches.iter().any(Branch::has_task) {
             self.0.client.queues().await?;
+        }
+
+        let is_newer = branches.iter().any(Branch::needs_current_coordinator);
+        // A login can have rights only for keys.
+        if is_newer && self.oldest_peer().await.is_ok_and(|peer| peer < Generation::Current) {
+            let message =
+                "a coordinator before 0.3.0 runs, which knows no refusals, callbacks or names";
+            return Err(Error::new(ErrorKind::Unsupported, message).with_hint("upgrade it first"));
         }
         Ok(())
     }

@@ -145,7 +145,12 @@ impl Plan {
         check_inputs(&steps)?;
         check_pivot(&steps)?;
         let time_limit = self.time_limit.or_else(|| timeout_seconds.map(Duration::from_secs));
-        Ok(Record { steps, trace, ..Record::new(Kind::Saga, time_limit) })
+        let mut record = Record { steps, trace, ..Record::new(Kind::Saga, time_limit) };
+        if record.has_large_bodies() {
+            record.may_part = true;
+            record.submitted = Some(record.fingerprint());
+        }
+        Ok(record)
     }
 
     pub(super) fn with_trace_of(self, message: &Message) -> Self {

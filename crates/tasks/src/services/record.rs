@@ -79,7 +79,7 @@ pub(super) struct Record {
     /// The steps that a person has done. Their services' barriers would pass over an undo.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) done_by_hand: BTreeSet<usize>,
-    /// The [`Record::fingerprint`] from before an operator changed an address.
+    /// The [`Record::fingerprint`] from before an address has changed, or a body has moved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) submitted: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,6 +88,10 @@ pub(super) struct Record {
     /// The exact deadline. `deadline` is rounded up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) deadline_ms: Option<u64>,
+    /// Whether its bodies may be [stored apart](super::bodies). The saga of an earlier version
+    /// stays one that that version can finish.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(super) may_part: bool,
     /// The key of the turn's message, while it is [parked](super::parking).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lane: Option<String>,

@@ -83,7 +83,7 @@ impl Coordinator {
     }
 
     async fn register(&self, id: &str, branch: Branch) -> Result<usize, Error> {
-        self.require_queues_for_tasks(std::slice::from_ref(&branch)).await?;
+        self.check_support(std::slice::from_ref(&branch)).await?;
         let number = self.update(id, |record| record.reserve(branch.clone())).await?;
         number.ok_or_else(|| unknown_transaction_error(id))
     }

@@ -99,7 +99,7 @@ impl Store {
                 if bodies.is_none() && !std::mem::replace(&mut has_missed_bodies, true) {
                     continue;
                 }
-                record.restore_bodies(id, bodies.as_ref().map_or(b"[]", |entry| &entry.value))?;
+                record.restore_bodies(id, bodies.as_ref().map(|entry| &*entry.value))?;
             }
             return Ok(Some(StoredRecord { record, revision, archive, has_bodies_apart }));
         }
@@ -163,7 +163,7 @@ impl Store {
     /// Stores large bodies [apart](super::bodies), if further writes of the record follow.
     pub(super) async fn set_bodies_apart(&self, id: &str, stored: &mut StoredRecord) {
         let record = &stored.record;
-        if stored.has_bodies_apart || !record.has_large_bodies() || record.ended.is_some() {
+        if stored.has_bodies_apart || !record.may_part || record.ended.is_some() {
             return;
         }
 
@@ -243,8 +243,14 @@ impl Store {
     async fn prune_record(&self, id: &str, limit: u64) -> Result<(), Error> {
         let Some(entry) = self.read(ARCHIVE_PREFIX, id).await? else { return Ok(()) };
         // A later transaction with this ID is in a later list.
-        if Record::decode(id, &entry.value).is_ok_and(|record| record.ended >= Some(limit)) {
+        let record = Record::decode(id, &entry.value).ok();
+        if record.as_ref().is_some_and(|record| record.ended >= Some(limit)) {
             return Ok(());
+        }
+
+        // An earlier version has archived it without them.
+        if let Some(record) = record.filter(Record::lacks_bodies) {
+            self.changes.submit(Write::delete(bodies_key(id, &record)), 0).await?;
         }
         self.delete(ARCHIVE_PREFIX, id, entry.revision).await
     }

@@ -281,7 +281,7 @@ impl<'a> Turn<'a> {
                 break;
             }
 
-            if self.shared.oldest_peer() == Generation::Current && !stored.record.stays {
+            if self.shared.oldest_peer() == Generation::Current {
                 store.set_bodies_apart(self.id, stored).await;
             }
             if let Some(revision) = retry_transient_or_full(|| store.save(self.id, stored)).await? {

@@ -214,7 +214,7 @@ fn a_mistake_in_a_step_is_named_without_its_secrets() {
         (json!({ "do": url, "attempts": 0 }), "one attempt"),
         (json!({ "do": url, "refusals": [200] }), "from 300"),
         (json!({ "do": url, "name": "a" }), "only a reservation"),
-        (json!({ "do": url, "stored_apart": true }), "unknown field"),
+        (json!({ "do": url, "body": { "althing-stored-apart": true } }), "reserves"),
         (json!({ "do": "wait:30" }), "with its unit"),
         (json!({ "do": "wait:1s", "undo": url }), "without `undo`"),
         (json!({ "do": url, "after": [], "inputs": { "a": 0 } }), "does not wait"),

@@ -3,11 +3,11 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use althing::Althing;
-use althing::services::{Coordinator, Operation, Repair};
+use althing::services::{Action, Coordinator, Operation, Repair};
 use althing_testbed::{clean_command, program};
 use serde_json::json;
 
-use super::{Service, ends, keys, plan, running, until};
+use super::{LONG, Service, ends, keys, plan, running, until};
 use crate::support::{Background, feed, http};
 
 #[tokio::test]
@@ -53,6 +53,42 @@ async fn stored_transactions_go_on_where_they_were() {
     );
     until("the pruning", async || keys(&althing, "althing-transactions/old").await == 0).await;
     assert_eq!(keys(&althing, "althing-transactions/").await, 5, "their clients find them");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs althing-53f0baca, soak"]
+async fn the_last_release_reads_a_large_saga_and_sends_no_call_without_its_body() {
+    let service = Service::start().await;
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let url = format!("sqlite:{}/db", folder.path().display());
+    let released = |line: &str| {
+        let mut command = clean_command(program("althing-53f0baca"));
+        command.arg("txn").args(line.split(' ')).args(["--engine", &url]);
+        command
+    };
+    let coordinator = Coordinator::new(&Althing::connect(&url).await.expect("it opens"));
+    let page = "x".repeat(40_000);
+    let steps = [service.step("take"), service.step("hang").timeout(LONG).body(&page)];
+    coordinator.start("a", plan(steps)).await.expect("it is valid");
+
+    let worker = althing::work::Worker::new(4).grace(std::time::Duration::ZERO);
+    let stop_in_step = async {
+        until("the large call", async || !service.calls_to("hang").is_empty()).await;
+        worker.stop();
+    };
+    tokio::join!(coordinator.run_on(worker.clone(), Coordinator::RETENTION), stop_in_step);
+
+    let old = Background::of(released("serve --listen 127.0.0.1:0"));
+    super::fails_with(&coordinator, "a", "unsupported scheme").await;
+    assert_eq!(feed(&mut released("list"), b"").stdout, b"a\trunning\n");
+    let newer = plan([Action::new(service.at("take")).refusals([402])]);
+    coordinator.start("b", newer).await.expect_err("the old one would pass over it");
+
+    service.recovery.set(()).expect("it hangs");
+    tokio::spawn(coordinator.clone().run());
+    drop(old);
+    ends(&coordinator, "a", "done").await;
+    assert!(service.calls_to("hang").iter().all(|call| call.body.contains(&page)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
