@@ -8,6 +8,7 @@ use crate::queue::{Cause, Stage};
 use crate::services::{Awaited, Census, Status, TURNS_QUEUE};
 use crate::{Error, ErrorKind};
 
+const PARKED_CAUSE: &str = "it waits behind calls that its service has not answered";
 /// The number of ready turns among which it looks for the oldest.
 const SAMPLED_TURNS: usize = 100;
 
@@ -18,6 +19,7 @@ pub(super) struct SagaSummary {
     failure: Option<String>,
     /// Whether it waits for a time or a callback, as its plan says.
     is_resting: bool,
+    is_parked: bool,
 }
 
 pub(super) async fn check(health: &Health) -> Result<Report, Error> {
@@ -48,9 +50,13 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
             .with_count(alike.len())
             .with_age(alike[0].1.began.map(Age::since))
     };
-    let failing = open
-        .iter()
-        .filter_map(|entry @ (_, saga)| Some((Cause::new(None, saga.failure.as_ref()?), entry)));
+
+    // While no call fails, a parked saga only waits for a slow service.
+    let has_failures = open.iter().any(|(_, saga)| saga.failure.is_some());
+    let failing = open.iter().filter_map(|entry @ (_, saga)| {
+        let parked = (saga.is_parked && has_failures).then_some(PARKED_CAUSE);
+        Some((Cause::new(None, saga.failure.as_deref().or(parked)?), entry))
+    });
 
     for (cause, alike) in Cause::group(failing) {
         let is_young = is_younger(alike[0].1, thresholds.short_wait());
@@ -118,6 +124,7 @@ fn summarize(_: &str, status: Result<Status, Error>) -> SagaSummary {
     match status {
         Ok(Status { state, transaction, .. }) => SagaSummary {
             state,
+            is_parked: transaction.waiting.iter().any(|call| call.awaits == Awaited::Service),
             is_resting: transaction.waiting.iter().any(|call| call.awaits != Awaited::Service),
             began: SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(transaction.began)),
             failure: transaction
@@ -129,6 +136,7 @@ fn summarize(_: &str, status: Result<Status, Error>) -> SagaSummary {
             state: "open",
             began: None,
             is_resting: false,
+            is_parked: false,
             failure: Some(error.message().to_owned()),
         },
     }
