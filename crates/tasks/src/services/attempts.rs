@@ -238,6 +238,7 @@ impl Record {
         let task = self.address(call).filter(|address| is_task(address)).map(str::to_owned);
         self.abandoned.extend(task.map(|task| (task, attempts)));
         attempts.make_due();
+        self.pending_refusal = None;
         self.set_attempts(Attempts { serial: attempts.serial.wrapping_add(1), ..attempts });
     }
 
