@@ -11,7 +11,7 @@ use althing_client::logging;
 use althing_engine_api::engine::Page;
 use althing_engine_api::support::planted::{Bug, planted};
 use althing_engine_api::{Error, clock};
-use althing_work::queue::Queue;
+use althing_work::queue::{Feature, Message, Queue};
 use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -209,7 +209,7 @@ impl<'a> Sweep<'a> {
             if !until_overdue.is_zero() {
                 return Ok(until_overdue.min(until_deadline));
             }
-            if self.is_queued(turn).await? || planted(Bug::SweepSendsNoTurn) {
+            if self.is_queued(id, turn).await? || planted(Bug::SweepSendsNoTurn) {
                 return Ok(unchanged_for.min(LATE_TURN_INTERVAL).min(until_deadline));
             }
         }
@@ -222,9 +222,15 @@ impl<'a> Sweep<'a> {
         Ok(LEASE)
     }
 
-    async fn is_queued(&self, turn: &str) -> Result<bool, Error> {
+    async fn is_queued(&self, id: &str, turn: &str) -> Result<bool, Error> {
+        let turns = Queue::new(&self.post.client, TURNS_QUEUE);
+        // The routines of an earlier release cannot look an ID up, but drop a second message.
+        if !turns.guarantees().await?.supports(Feature::Replace) {
+            return self.post.send(TURNS_QUEUE, Message::new(id).id(turn)).await.map(|()| true);
+        }
+
         let _one_by_one = self.lookups.acquire().await;
-        Queue::new(&self.post.client, TURNS_QUEUE).is_unfinished(turn).await
+        turns.is_unfinished(turn).await
     }
 }
 

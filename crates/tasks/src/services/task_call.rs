@@ -6,10 +6,12 @@ use althing_work::queue::retry::{retry_transient, retry_transient_or_full};
 use althing_work::queue::{Message, Queue};
 use serde::{Deserialize, Serialize};
 
+use super::Operation;
+use super::address::is_task;
 use super::attempts::{AttemptEvent, Attempts};
 use super::machines::Call;
 use super::post::BatchSender;
-use super::record::Record;
+use super::record::{Record, unix_time};
 use super::request::Request;
 use crate::tasks::format;
 use crate::tasks::step::{StepAnswer, TICKET_HEADER};
@@ -77,5 +79,44 @@ impl CallTicket {
     pub(super) fn message_id(&self) -> String {
         let Self { id, run, call: (operation, number), serial } = self;
         format!("{id}.{run}/{number}/{operation}/{serial}")
+    }
+}
+
+impl Record {
+    /// Applies the reply of a task, whose message becomes the turn. Returns whether that changes it.
+    pub(super) fn apply_reply(
+        &mut self,
+        message: Option<&str>,
+        ticket: &CallTicket,
+        answer: &StepAnswer,
+    ) -> bool {
+        let mut http_calls = self.due_calls();
+        http_calls.retain(|call| {
+            let is_http = !self.address(*call).is_some_and(is_task);
+            is_http && self.attempts_for(*call).wait_end() <= unix_time()
+        });
+
+        let mut attempts = self.attempts_for(ticket.call);
+        attempts.serial = ticket.serial;
+        let (operation, number) = ticket.call;
+        let has_callback =
+            self.steps.get(number).is_some_and(|step| step.callback_seconds.is_some());
+        let event = match answer {
+            StepAnswer::Done(_) if has_callback && operation == Operation::Do => {
+                AttemptEvent::Accepted
+            }
+            _ => AttemptEvent::Answered(answer.clone()),
+        };
+        if self.run != ticket.run || !self.apply_event(attempts, event) {
+            return false;
+        }
+
+        // A new holder would repeat an HTTP call that the present one still awaits.
+        let awaits_http = self.due_calls().iter().any(|call| http_calls.contains(call));
+        if !awaits_http {
+            self.turn = message.map(str::to_owned);
+            self.lane = None;
+        }
+        true
     }
 }

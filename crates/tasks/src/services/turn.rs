@@ -18,7 +18,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
-use super::address::{Address, is_task};
+use super::address::Address;
 use super::attempts::{AttemptEvent, Attempts};
 use super::coordinator::CoordinatorState;
 use super::http::HttpCaller;
@@ -29,12 +29,12 @@ use super::request::Request;
 use super::store::StoredRecord;
 use super::task_call::CallTicket;
 use super::withdrawal::withdraw_tasks;
-use super::{FailingCall, Operation, parking};
+use super::{FailingCall, parking};
 use crate::tasks::step::StepAnswer;
 
 /// The interval at which a turn with a long call looks for the changes of others.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
-/// The longest time for which a kept turn leaves its record unchanged, without that interval.
+/// A kept turn rewrites its record once that is unchanged for this long.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
 /// The pause of a call whose service has no room, beside other calls. It costs no attempt.
 const BUSY_SERVICE_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
@@ -137,7 +137,7 @@ impl<'a> Turn<'a> {
         let mut found = self.shared.store.load_existing(self.id).await?;
         if let Some((ticket, answer)) = reply {
             found = self
-                .update_record(found, |record| self.apply_reply(record, ticket, answer))
+                .update_record(found, |record| record.apply_reply(self.name, ticket, answer))
                 .await?;
         }
         self.run(found).await
@@ -145,16 +145,15 @@ impl<'a> Turn<'a> {
 
     /// Advances the transaction, and makes its due calls.
     async fn run(self, mut found: Option<StoredRecord>) -> Result<Rest, Error> {
+        let store = &self.shared.store;
         let mut calls = RunningCalls::default();
         let mut events = Vec::new();
         let mut written_at = clock::now();
         loop {
             let revision = found.as_ref().and_then(StoredRecord::revision);
-            let must_renew = self.is_kept && clock::since(written_at) > RENEWAL_INTERVAL;
             let advance = |record: &mut Record| {
                 self.owns_record(record)
-                    && (self.apply_events_and_deadline(record, &events, &calls.busy_until)
-                        || must_renew)
+                    && self.apply_events_and_deadline(record, &events, &calls.busy_until)
             };
             let Some(mut stored) = self.update_record(found, advance).await? else {
                 return Ok(Rest::Replaced);
@@ -183,15 +182,24 @@ impl<'a> Turn<'a> {
                 return if may_park { self.park(stored).await } else { Ok(Rest::For(pause)) };
             }
 
-            found = Some(stored);
             let ended = timeout(pause.min(RELOAD_INTERVAL), calls.next_events()).await;
+            let has_timed_out = ended.is_err();
+            events = ended.unwrap_or_default();
+
             // An outage of the engine must not abort a call, or keep it from its answer.
-            if ended.is_err()
-                && let Ok(Ok(again)) = timeout(ERROR_PAUSE, self.shared.store.load(self.id)).await
+            let must_renew =
+                self.is_kept && events.is_empty() && clock::since(written_at) > RENEWAL_INTERVAL;
+            if must_renew
+                && let Ok(Ok(_)) = timeout(ERROR_PAUSE, store.save(self.id, &stored)).await
+            {
+                written_at = clock::now();
+            }
+            found = Some(stored);
+            if (has_timed_out || must_renew)
+                && let Ok(Ok(again)) = timeout(ERROR_PAUSE, store.load(self.id)).await
             {
                 found = again;
             }
-            events = ended.unwrap_or_default();
         }
     }
 
@@ -213,38 +221,6 @@ impl<'a> Turn<'a> {
         let sent = events.iter().filter(|(_, event)| matches!(event, AttemptEvent::Sent));
         record.attempts.extend(sent.map(|(attempts, _)| *attempts));
         withdraw_tasks(&self.shared.client, self.id, record).await;
-    }
-
-    /// Applies the reply of a task. Returns whether the record has changed.
-    fn apply_reply(self, record: &mut Record, ticket: &CallTicket, answer: &StepAnswer) -> bool {
-        let mut http_calls = record.due_calls();
-        http_calls.retain(|call| {
-            let is_http = !record.address(*call).is_some_and(is_task);
-            is_http && record.attempts_for(*call).wait_end() <= unix_time()
-        });
-
-        let mut attempts = record.attempts_for(ticket.call);
-        attempts.serial = ticket.serial;
-        let (operation, number) = ticket.call;
-        let has_callback =
-            record.steps.get(number).is_some_and(|step| step.callback_seconds.is_some());
-        let event = match answer {
-            StepAnswer::Done(_) if has_callback && operation == Operation::Do => {
-                AttemptEvent::Accepted
-            }
-            _ => AttemptEvent::Answered(answer.clone()),
-        };
-        if record.run != ticket.run || !record.apply_event(attempts, event) {
-            return false;
-        }
-
-        // A new holder would repeat an HTTP call that the present one still awaits.
-        let awaits_http = record.due_calls().iter().any(|call| http_calls.contains(call));
-        if !awaits_http {
-            record.turn = self.name.map(str::to_owned);
-            record.lane = None;
-        }
-        true
     }
 
     /// Applies the events and the deadline. Returns whether the record has changed.

@@ -31,7 +31,13 @@ async fn the_accepting_coordinator_needs_no_message_until_it_stops() {
     ends(&coordinator, "a", "done").await;
     coordinator.start("b", plan([service.step("hang").timeout(LONG)])).await.expect("it is valid");
     until("the call", async || !service.calls_to("hang").is_empty()).await;
-    assert_eq!(sent().await, 0);
+    // The sweep would take a silent turn for lost.
+    let revision = async || {
+        althing.kv().get("althing-transactions/b").await.expect("a response").map(|it| it.revision)
+    };
+    let first = revision().await;
+    until("a sign of life", async || revision().await != first).await;
+    assert_eq!((sent().await, service.calls_to("hang").len()), (0, 1));
 
     worker.stop();
     until("the handover", async || sent().await == 1).await;
