@@ -335,15 +335,23 @@ def test_submissions_in_the_outbox_with_one_id_are_one(worker: Any, url: str) ->
         with database:
             flows = [submit_flow(it) for it in ["by ID", "by ID", "by handle", "by handle"]]
             twins = [report.options(id="twin", transaction=database).submit(it) for it in "ab"]
-            withdrawn = report.options(id="withdrawn", transaction=database).submit("c")
-            assert not withdrawn.cancel()
+            withdrawn = [report.options(id="gone", transaction=database).submit(it) for it in "cd"]
+            assert not withdrawn[0].cancel()
+
+        dropped = report.options(id="twin", transaction=database).submit("e")
+        dropped_flow = submit_flow("kept")
+        database.rollback()
+        with database:
+            kept = submit_flow("kept")
+    assert not dropped.cancel()
+    dropped_flow.cancel()
     assert tasks.flow("by ID").cancel()
     assert flows[3].cancel()
-    assert tasks.queue.cancel("withdrawn")
+    assert tasks.queue.cancel("gone")
 
     with worker("-j1"):
-        assert [it.result(TIMEOUT) for it in twins] == ["a", "a"]
-    assert {it.status().state for it in [direct, *flows, withdrawn]} == {"cancelled"}
+        assert [it.result(TIMEOUT) for it in [*twins, kept]] == ["a", "a", 6]
+    assert {it.status().state for it in [direct, *flows, *withdrawn]} == {"cancelled"}
 
 
 def test_a_test_sees_states_and_the_callback_for_a_failure(

@@ -148,15 +148,16 @@ impl Queue {
         let (queues, name) = self.open_requiring(Feature::Cancel).await?;
         // A task moves from the outbox to the queue, so this order cannot miss it.
         let was_unrelayed = self.withdraw_unrelayed(id).await?;
-        if queues.cancel(name, id).await? {
-            return Ok(true);
-        }
-        if !was_unrelayed {
-            return self.check_exists().await.map(|()| false);
+        let was_queued = queues.cancel(name, id).await?;
+        if was_unrelayed {
+            sleep(RELAY_TIME).await;
+            return queues.cancel(name, id).await.map(|_| true);
         }
 
-        sleep(RELAY_TIME).await;
-        queues.cancel(name, id).await.map(|_| true)
+        if !was_queued {
+            self.check_exists().await?;
+        }
+        Ok(was_queued)
     }
 
     /// Keeps all consumers of the group from claiming messages. They finish those that they hold,

@@ -81,10 +81,14 @@ pub(super) async fn status(target: &Target, client: &Client) -> Result<Status, E
 /// All open submissions with one ID are one flow, although only a worker finds that out of those
 /// from transactions. So it cancels them all, or else the next would take the ID.
 pub(super) async fn cancel(target: &Target, client: &Client) -> Result<bool, Error> {
+    // The handle of a transaction that is open or rolled back has no say over other submissions.
+    let token = find_token(target, client).await?;
+    let is_stored = is_starting(target, client, &token).await?
+        || Records::new(client).read(&token).await?.is_some();
     if !cancel_one(target, client).await? {
         return Ok(false);
     }
-    let Some(id) = target.known().flow_id else { return Ok(true) };
+    let Some(id) = target.known().flow_id.filter(|_| is_stored) else { return Ok(true) };
 
     for _ in 0..NAMESAKES_MAX {
         let Some((token, queue)) = find_start(client, &id).await? else { break };

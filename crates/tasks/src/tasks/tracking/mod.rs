@@ -21,8 +21,9 @@ use althing_work::queue::engine::Rows;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
+pub use self::place::cancel_message;
 pub use self::status::{State, Status};
-pub use self::task::{Handover, cancel_message};
+pub use self::task::Handover;
 use super::envelope::Envelope;
 use super::flow::Plan;
 use super::record::{Record, Records};

@@ -2,8 +2,12 @@
 
 use althing_client::Client;
 use althing_engine_api::{Error, ErrorKind};
+use althing_macros::compile_once;
 use althing_work::queue::engine::Rows;
-use althing_work::queue::{Found, Peeked, Queue, Stage};
+use althing_work::queue::{Found, Message, Peeked, Queue, Stage};
+
+use crate::tasks::envelope::Envelope;
+use crate::tasks::record::{Record, Records};
 
 /// Where a message is.
 #[derive(Debug)]
@@ -51,9 +55,30 @@ impl Place {
     }
 }
 
-/// Like [`Queue::cancel`]. A queue that nothing has used yet has no message.
+/// Like [`Queue::cancel`]. The tasks in the outbox have no records yet, so they get ones that say so.
+#[compile_once]
+pub async fn cancel_message(queue: &Queue, id: &str) -> Result<bool, Error> {
+    Message::validate_id(id)?;
+    if queue.find_unrelayed(id).await?.is_none() {
+        return queue.cancel(id).await;
+    }
+
+    let (client, name) = queue.parts()?;
+    for (queue, body) in unrelayed(client, Rows::Id(id)).await? {
+        if let Ok(envelope) = Envelope::parse(&body)
+            && let Some(ticket) = envelope.record.as_ref().filter(|_| queue == name.queue())
+        {
+            let new = Record::of_task(&queue, &Message::default().id(id), &envelope, ticket);
+            // The message is cancelled without it too, as on a full engine.
+            let _ = Records::new(client).cancel(&ticket.token, &new).await;
+        }
+    }
+    queue.cancel(id).await
+}
+
+/// Like [`cancel_message`]. A queue that nothing has used yet has no message.
 pub(super) async fn delete(client: &Client, queue: &str, id: &str) -> Result<bool, Error> {
-    match Queue::new(client, queue).cancel(id).await {
+    match cancel_message(&Queue::new(client, queue), id).await {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
         deleted => deleted,
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use althing_client::{Client, logging};
 use althing_engine_api::Error;
 use althing_macros::compile_once;
-use althing_work::queue::{Message, Queue, Stage};
+use althing_work::queue::{Message, Stage};
 use tokio::time::timeout;
 
 use super::place::{self, Place};
@@ -109,22 +109,6 @@ impl Tracker {
     }
 }
 
-/// Like [`Queue::cancel`]. A task in the outbox has no record yet, so it gets one that says so.
-#[compile_once]
-pub async fn cancel_message(queue: &Queue, id: &str) -> Result<bool, Error> {
-    Message::validate_id(id)?;
-    let body = queue.find_unrelayed(id).await?.unwrap_or_default();
-    if let Ok(envelope) = Envelope::parse(&body)
-        && let Some(ticket) = &envelope.record
-    {
-        let (client, name) = queue.parts()?;
-        let new = Record::of_task(name.queue(), &Message::default().id(id), &envelope, ticket);
-        // The message is cancelled without it too, as on a full engine.
-        let _ = Records::new(client).cancel(&ticket.token, &new).await;
-    }
-    queue.cancel(id).await
-}
-
 /// The message and the record of one submission.
 struct Sighting {
     /// `None` for a task of 0.2.0.
@@ -199,7 +183,9 @@ pub(super) async fn cancel(target: &Target, task: &str, client: &Client) -> Resu
         return Ok(false);
     }
 
-    let Sighting { token, queue, place, record } = sight(target, task, client).await?;
+    // It is not the task that a handle from a transaction follows. That can be open or rolled back.
+    let token = find_token(target, task, client).await?;
+    let Sighting { token, queue, place, record } = sight_token(target, task, client, token).await?;
     let Some((queue, body)) = queue.zip(place.body()) else {
         // A task in an open transaction is known only to its sender.
         let Known { was_stored: false, unsent: Some(new), .. } = target.known() else {
