@@ -139,15 +139,25 @@ fn conclusion(
     let is_batched = verdict.result.is_ok() && followed.is_some_and(|task| task.outputs.is_batched);
 
     let work = async move {
-        let verdict = match special {
+        let mourn = async |verdict: &Verdict| {
+            if let (Some((hook, report)), Err(failure), true) =
+                (report, &verdict.result, verdict.is_death)
+            {
+                report_death(hook, DeadTask { failure: failure.clone(), ..report }).await;
+            }
+        };
+        let is_saga = special.as_ref().is_some_and(|special| special.saga.is_some());
+        let end = async |verdict| match &special {
             Some(special) => special.end(verdict).await,
             None => verdict,
         };
-        if let (Some((hook, report)), Err(failure), true) =
-            (report, &verdict.result, verdict.is_death)
-        {
-            report_death(hook, DeadTask { failure: failure.clone(), ..report }).await;
+
+        // The engine can hold the record up until the worker stops, and the task is dead even then.
+        if verdict.is_death && !is_saga {
+            return tokio::join!(end(verdict.clone()), mourn(&verdict)).0;
         }
+        let verdict = end(verdict).await;
+        mourn(&verdict).await;
         verdict
     };
     Conclusion { work: work.boxed(), is_batched }

@@ -47,6 +47,7 @@ struct Facts {
     has_failed: bool,
     is_cancelled: bool,
     was_seen_done: bool,
+    submits: u32,
     alerts: u32,
 }
 
@@ -111,6 +112,7 @@ async fn submit_and_watch(plan: &'static Plan) {
 }
 
 async fn submit(client: &Althing, plan: &Plan) -> Result<Submitted, Error> {
+    note(plan.number, |facts| facts.submits += 1);
     let tasks = client.tasks(QUEUE);
     if let Some(flow) = plan.flow(&tasks) {
         return flow.keep_result(KEEP).submit(client).await;
@@ -170,7 +172,9 @@ fn check_truth(plan: &Plan, before: &Facts, status: &Status) {
 
     let Status { id, state, failure, .. } = status;
     require!(RecordTellsTruth, is_true, "{id} is {state}: {failure:?}, after {:?}", after.starts);
-    let stays_done = !before.was_seen_done || *state == State::Done;
+    // A request that has failed can arrive late, as a second submission under the ID.
+    let is_other = after.submits > 1 && *state == State::Cancelled;
+    let stays_done = !before.was_seen_done || *state == State::Done || is_other;
     require!(RecordTellsTruth, stays_done, "{id} was done, and is {state}");
 }
 
