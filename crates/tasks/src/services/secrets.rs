@@ -13,6 +13,8 @@ use super::store::OPEN_PREFIX;
 pub(super) const MASK: &str = "***";
 /// A shorter value is no secret, and hiding it would garble a text.
 const SECRET_BYTES_MIN: usize = 6;
+/// That of a character of four bytes, as in `%F0%9F%94%91`.
+const ESCAPE_BYTES_MAX: usize = 12;
 /// A header with one of these in its name is a credential. The value of another, such as a tenant's
 /// name, can be a true part of a result.
 const CREDENTIAL_WORDS: [&str; 8] =
@@ -41,12 +43,7 @@ pub(super) fn text_without_secrets(text: &str, url: &Url, headers: &Headers) -> 
         of_url.flat_map(|value| [value.into(), percent_decode_str(value).decode_utf8_lossy()]);
     let words =
         headers.0.values().flat_map(|value| value.split([' ', ';', '=', ','])).map(Into::into);
-    let secrets = Vec::from_iter(of_url.chain(words));
-
-    // Letters and digits stay the same in every escaped form, as in a URL or in HTML.
-    let pieces =
-        secrets.iter().flat_map(|secret| secret.split(|letter: char| !letter.is_alphanumeric()));
-    secrets.iter().map(|secret| &**secret).chain(pieces).fold(text.to_owned(), mask)
+    of_url.chain(words).fold(text.to_owned(), |text, secret| mask(text, &secret))
 }
 
 impl Record {
@@ -75,13 +72,43 @@ impl Record {
     }
 }
 
+/// Letters and digits stay the same in every escaped form, as in a URL, in JSON or in HTML. So it
+/// looks for those, with room for an escape in place of each other character.
 fn mask(text: String, secret: &str) -> String {
     if secret.len() < SECRET_BYTES_MIN {
         return text;
     }
-    let in_json = secret.replace('\\', r"\\").replace('"', r#"\""#);
-    let forms = [in_json.replace('/', r"\/"), in_json, secret.to_owned()];
-    forms.iter().fold(text, |text, form| text.replace(form, MASK))
+    let text = text.replace(secret, MASK);
+
+    let is_symbol = |letter: char| !letter.is_ascii_alphanumeric();
+    let pieces = Vec::from_iter(secret.trim_matches(is_symbol).split(is_symbol));
+    if pieces.concat().len() < SECRET_BYTES_MIN {
+        return text;
+    }
+
+    let mut masked = String::new();
+    let mut rest = &*text;
+    while let Some((before, after)) = rest.split_once(pieces[0]) {
+        masked.push_str(before);
+        let end = skip_pieces(after, &pieces[1..]);
+        masked.push_str(if end.is_some() { MASK } else { pieces[0] });
+        rest = end.unwrap_or(after);
+    }
+    masked + rest
+}
+
+/// Returns the text after these pieces, if it starts with them and their escapes.
+fn skip_pieces<'a>(mut text: &'a str, pieces: &[&str]) -> Option<&'a str> {
+    let mut gap = 0;
+    for piece in pieces {
+        gap += ESCAPE_BYTES_MAX;
+        if !piece.is_empty() {
+            let near = &text[..text.floor_char_boundary(gap + piece.len())];
+            text = &text[near.find(piece)? + piece.len()..];
+            gap = 0;
+        }
+    }
+    Some(text)
 }
 
 #[cfg(test)]
@@ -91,12 +118,12 @@ mod tests {
     #[test]
     fn a_secret_is_masked_in_any_escaped_form() {
         let url = "http://bank/".parse().expect("a URL");
-        let headers = Headers([("key".to_owned(), "hunter2/hunter3+4=".to_owned())].into());
+        let headers = Headers([("key".to_owned(), "hun/ter//2+x=".to_owned())].into());
         for quoted in
-            ["hunter2%2Fhunter3%2B4%3D", "hunter2&#x2F;hunter3+4=", r"hunter2\/hunter3\u002B4="]
+            ["hun%2Fter%2F%2F2%2Bx%3D", "hun&#x2F;ter&#x2F;&#x2F;2+x=", r"hun\/ter\/\/2\u002Bx="]
         {
             let shown = text_without_secrets(&format!("bad key {quoted}"), &url, &headers);
-            assert!(shown.starts_with("bad key ***") && !shown.contains("hunter"), "{shown}");
+            assert!(shown.starts_with("bad key ***") && !shown.contains("ter"), "{shown}");
         }
     }
 }
