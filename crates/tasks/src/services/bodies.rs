@@ -1,6 +1,6 @@
 //! Keeps the large bodies of an open saga under a key of their own, so that no step rewrites them.
 //!
-//! The first turn that writes the record moves them. The archive has the whole record again.
+//! The first write of a turn copies them, and the next leaves them out. The archive has them again.
 //!
 //! An earlier version can still read and cancel such a saga. It must not send the placeholder of a
 //! body, so the addresses of that step get a scheme which it cannot call.

@@ -92,6 +92,9 @@ pub(super) struct Record {
     /// stays one that that version can finish.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(super) may_part: bool,
+    /// Whether a turn has copied the bodies before it wrote this.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(super) has_copied_bodies: bool,
     /// The key of the turn's message, while it is [parked](super::parking).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lane: Option<String>,

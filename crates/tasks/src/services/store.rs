@@ -167,10 +167,19 @@ impl Store {
             return;
         }
 
+        // A failover can lose the copy and keep the record. One that is older than the stored record
+        // can only be lost with that.
+        let name = record.transaction_header_value(id);
+        if record.has_copied_bodies && matches!(self.read(BODIES_PREFIX, &name).await, Ok(Some(_)))
+        {
+            stored.has_bodies_apart = true;
+            return;
+        }
+
         let value = record.encode_bodies();
         let write = Write::put(bodies_key(id, record), &value);
         // They can stay where they are, as on a full engine.
-        stored.has_bodies_apart = self.creations.submit(write, value.len()).await.is_ok();
+        stored.record.has_copied_bodies = self.creations.submit(write, value.len()).await.is_ok();
     }
 
     /// Deletes the open key of a finished record, and its bodies.

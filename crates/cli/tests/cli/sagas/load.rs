@@ -49,7 +49,13 @@ async fn a_step_does_not_rewrite_large_bodies() {
     let althing = Althing::in_memory();
     let coordinator = serve(&althing, &Worker::new(8)).await;
     let page = "x".repeat(100_000);
-    let saga = || plan([service.step("take"), service.step("hang").timeout(LONG).body(&page)]);
+    let saga = || {
+        plan([
+            service.step("take"),
+            service.step("pay"),
+            service.step("hang").timeout(LONG).body(&page),
+        ])
+    };
 
     coordinator.start("a", saga()).await.expect("it is valid");
     service.receives(&format!("{page:?}")).await;

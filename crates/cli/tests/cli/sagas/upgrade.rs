@@ -68,7 +68,8 @@ async fn the_last_release_reads_a_large_saga_and_sends_no_call_without_its_body(
     };
     let coordinator = Coordinator::new(&Althing::connect(&url).await.expect("it opens"));
     let page = "x".repeat(40_000);
-    let steps = [service.step("take"), service.step("hang").timeout(LONG).body(&page)];
+    let steps =
+        [service.step("take"), service.step("pay"), service.step("hang").timeout(LONG).body(&page)];
     coordinator.start("a", plan(steps)).await.expect("it is valid");
 
     let worker = althing::work::Worker::new(4).grace(std::time::Duration::ZERO);
