@@ -38,8 +38,10 @@ pub(super) async fn is_unanswered(client: &Client, id: &str, record: &Record, ca
         Ok(Address::Task { queue, .. }) => {
             let message = CallTicket::new(id, record, attempts).message_id();
             match Queue::new(client, &queue).find(&message).await {
+                // A turn that has missed the response sends it again.
+                _ if may_be_starting && !attempts.is_sent => true,
                 Ok(Some(Found::Stored(Stage::Ready | Stage::Delayed, found))) => found.attempts > 0,
-                Ok(None) => attempts.is_sent || may_be_starting,
+                Ok(None) => attempts.is_sent,
                 _ => true,
             }
         }
