@@ -204,15 +204,19 @@ async fn coordinate(program: Program) -> Result<(), Error> {
     }
 }
 
-/// A saga cannot undo a step if the engine has lost its start, and a deadline, a limit or a person
-/// then ends the saga before it gets there again. Nothing tells that from a saga without a loss.
+/// A refusal comes again when a saga repeats its lost calls, but a deadline, a limit or a person
+/// need not. Such a rollback after a loss misses the steps that the engine has forgotten. A lost one
+/// is not repeated if the engine has kept the success of the step that it has undone.
+///
+/// Nothing in the engine tells either from a saga without a loss.
 fn is_out_of_reach(step: Step, status: &Status) -> bool {
     let account = shop::account(step);
-    let is_unreached = status.state == "undone" && account.balance == 1 && !account.has_undo_row;
+    let is_missed = status.state == "undone" && account.balance == 1 && !account.has_undo_row;
+    let is_passed = status.state == "done" && account.balance == 0 && account.has_undo_row;
     let was_cut_short = deadline(step.order).is_some()
         || has(Switch::StepAttempts)
         || CANCELLED.lock().contains(&step.order);
-    is_unreached && was_cut_short && world::has_met(&[Switch::EngineGoesBack])
+    (is_missed || is_passed) && was_cut_short && world::has_met(&[Switch::EngineGoesBack])
 }
 
 fn check_deadline(order: u32, status: &Status) {
@@ -261,7 +265,11 @@ async fn act(action: Switch, mut dice: Dice) -> Result<(), Error> {
         }
         Switch::OperatorSettles => {
             let Some(status) = status(order).await? else { return Ok(()) };
-            if let Some(&(operation, step, _)) = status.transaction.work.due_calls().first() {
+            // A person looks at the books, which can know of a rollback that the engine has lost.
+            let is_undone = (0..3).any(|step| shop::account(Step { order, step }).has_undo_row);
+            if let Some(&(operation, step, _)) = status.transaction.work.due_calls().first()
+                && !(is_undone && operation == Operation::Do)
+            {
                 settle(Step { order, step }, operation).await;
             }
         }

@@ -78,15 +78,16 @@ pub(super) async fn apply(step: Step, process: Arc<str>, attempt: Attempt) -> Re
 
     let mut dice = world::dice(&format!("{step:?}"));
     sleep(dice.millis(0, 400)).await;
-    if dice.percent(20) && has(Switch::Refusals) {
-        world::meet(Switch::Refusals);
-        world::note(&process, format_args!("refuses {step:?}"));
-        return Err(Failure::reject("it is not available"));
-    }
-
     if account(step).has_undo_row {
         world::note(&process, format_args!("bars {step:?}"));
         return Err(Failure::reject("it is barred"));
+    }
+
+    // The barrier answers a repeated call without its work.
+    if dice.percent(20) && has(Switch::Refusals) && !account(step).has_do_row {
+        world::meet(Switch::Refusals);
+        world::note(&process, format_args!("refuses {step:?}"));
+        return Err(Failure::reject("it is not available"));
     }
 
     // A payment gateway has no barrier, but knows the keys of its requests.
