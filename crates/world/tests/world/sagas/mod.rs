@@ -216,7 +216,12 @@ fn is_out_of_reach(step: Step, status: &Status) -> bool {
     let was_cut_short = deadline(step.order).is_some()
         || has(Switch::StepAttempts)
         || CANCELLED.lock().contains(&step.order);
-    (is_missed || is_passed) && was_cut_short && world::has_met(&[Switch::EngineGoesBack])
+
+    // The engine can lose a person's answer, and keep the refusal that this has overruled.
+    let was_overruled =
+        (0..step.step).any(|earlier| shop::account(Step { step: earlier, ..step }).is_done_by_hand);
+    let is_explained = ((is_missed || is_passed) && was_cut_short) || (is_missed && was_overruled);
+    is_explained && world::has_met(&[Switch::EngineGoesBack])
 }
 
 fn check_deadline(order: u32, status: &Status) {
