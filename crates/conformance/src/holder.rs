@@ -56,7 +56,7 @@ impl Holder {
         let line = timeout(TEST_TIMEOUT, self.lines.recv())
             .await
             .expect("the holder prints a line in time");
-        line.expect("the holder is running")
+        line.unwrap_or_else(|| panic!("the holder has ended with {:?}", self.process.wait()))
     }
 
     /// Makes the child release the lock, and waits until it has.
