@@ -95,7 +95,7 @@ fn a_run_fails_if_it_cannot_print_a_result_for_each_input() {
     let site = Site::new();
     site.prints("run purged --detach -- echo ::: a b");
     let queue = site.prints("queue list");
-    site.prints(&format!("queue purge {}", queue.split('\t').next().expect("a queue")));
+    site.prints(&format!("queue purge {} --force", queue.split('\t').next().expect("a queue")));
     site.feed("run expired --keep 1ms -- echo ::: a", "");
     // The worker for a further input deletes the expired result.
     site.feed("run expired --keep 1ms -- echo ::: a b", "");

@@ -54,8 +54,9 @@ pub(super) async fn check(url: &str, connection: &mut impl Transactions) -> Resu
     connection.run("BEGIN").await.expect("it begins");
     let rolled_back =
         connection.start(Flow::from(tasks.call(&Double { number: 1 })).id("sum"), &althing).await?;
-    let uncommitted = connection.submit(send("uncommitted", 1)).await?;
+    let uncommitted = connection.submit(tasks.send(&Double { number: 1 })).await?;
     assert!(uncommitted.cancel().await?);
+    assert!(!connection.submit(send("chosen", 1)).await?.cancel().await?, "it would keep its ID");
     connection.run("ROLLBACK").await.expect("it ends");
 
     // The start of the flow now waits in its queue.

@@ -213,7 +213,7 @@ impl Record {
         }
     }
 
-    /// Keeps a callback's refusal until no earlier request can arrive. Its sender does not repeat it.
+    /// Keeps a callback's refusal until no earlier request can arrive. It is sent only once.
     pub(super) fn refuse_later(&mut self, call: Call, reason: &str) {
         let attempts = self.attempts_for(call).with_wait(self.time_of_late_requests());
         self.set_attempts(Attempts { is_sent: true, is_accepted: true, ..attempts });

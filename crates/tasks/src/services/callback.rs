@@ -14,7 +14,7 @@ use super::record::Record;
 use super::{Coordinator, Operation, check_id, secrets};
 use crate::tasks::step::StepAnswer;
 
-/// The least pause after a refusal that cannot undo the saga. A status shows such a failure at once.
+/// The least pause after a refusal that cannot undo the saga. A status shows it at once.
 const REFUSED_CALL_PAUSE: Duration = Duration::from_secs(1);
 
 /// What a service says in [`Coordinator::answer`].

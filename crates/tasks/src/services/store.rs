@@ -167,8 +167,8 @@ impl Store {
             return;
         }
 
-        // A failover can lose the copy and keep the record. One that is older than the stored record
-        // can only be lost with that.
+        // A failover can lose the copy and keep the record. One that is older than the stored
+        // record can only be lost with that.
         let name = record.transaction_header_value(id);
         if record.has_copied_bodies && matches!(self.read(BODIES_PREFIX, &name).await, Ok(Some(_)))
         {

@@ -83,7 +83,7 @@ impl CallTicket {
 }
 
 impl Record {
-    /// Applies the reply of a task, whose message becomes the turn. Returns whether that changes it.
+    /// Applies the reply of a task, whose message becomes the turn. Returns whether it counts.
     pub(super) fn apply_reply(
         &mut self,
         message: Option<&str>,

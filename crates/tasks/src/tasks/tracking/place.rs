@@ -55,7 +55,7 @@ impl Place {
     }
 }
 
-/// Like [`Queue::cancel`]. The tasks in the outbox have no records yet, so they get ones that say so.
+/// Like [`Queue::cancel`]. The tasks in the outbox have no records yet, and get one each.
 #[compile_once]
 pub async fn cancel_message(queue: &Queue, id: &str) -> Result<bool, Error> {
     Message::validate_id(id)?;

@@ -205,8 +205,8 @@ async fn coordinate(program: Program) -> Result<(), Error> {
 }
 
 /// A refusal comes again when a saga repeats its lost calls, but a deadline, a limit or a person
-/// need not. Such a rollback after a loss misses the steps that the engine has forgotten. A lost one
-/// is not repeated if the engine has kept the success of the step that it has undone.
+/// need not. Such a rollback after a loss misses the steps that the engine has forgotten. A lost
+/// one is not repeated if the engine has kept the success of the step that it has undone.
 ///
 /// Nothing in the engine tells either from a saga without a loss.
 fn is_out_of_reach(step: Step, status: &Status) -> bool {
