@@ -495,7 +495,9 @@ fn members_that_are_imported_one_by_one_do_not_become_separate_clusters() {
     let file = members[0].data.with_extension("db").display().to_string();
     tools.script(&members[0].endpoint(), &["put key value", &format!("snapshot save {file}")]);
     // A member writes its file some time after its log, and this makes it do that now.
-    members.iter().for_each(|member| _ = tools.script(&member.endpoint(), &["defrag"]));
+    for member in &members {
+        tools.script(&member.endpoint(), &["defrag"]);
+    }
     etcd.iter_mut().for_each(Node::kill);
 
     let alone = |words: &str, member: &Member| {
