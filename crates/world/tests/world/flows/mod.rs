@@ -173,7 +173,7 @@ fn check_truth(plan: &Plan, before: &Facts, status: &Status) {
     let Status { id, state, failure, .. } = status;
     require!(RecordTellsTruth, is_true, "{id} is {state}: {failure:?}, after {:?}", after.starts);
     // A request that has failed can arrive late, as a second submission under the ID.
-    let is_other = after.submits > 1 && *state == State::Cancelled;
+    let is_other = !plan.is_flow() && after.submits > 1 && *state == State::Cancelled;
     let stays_done = !before.was_seen_done || *state == State::Done || is_other;
     require!(RecordTellsTruth, stays_done, "{id} was done, and is {state}");
 }
