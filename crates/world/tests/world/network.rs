@@ -14,6 +14,7 @@ use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 use crate::mix::{Dice, Switch};
+use crate::sagas;
 use crate::scenario::ENGINE_URL;
 use crate::world::{self, FAULTS_END, require};
 
@@ -69,8 +70,11 @@ pub(crate) fn disturb_engine() {
         let event = format!("fails over to a standby that is {lag:?} behind");
         world::note_fault(Switch::EngineGoesBack, Duration::ZERO, "engine", event);
 
-        backup.restore();
-        CONDITION.send_modify(|condition| condition.failovers += 1);
+        let fail_over = || {
+            backup.restore();
+            CONDITION.send_modify(|condition| condition.failovers += 1);
+        };
+        if world::has(Switch::Sagas) { sagas::note_losses_of(fail_over).await } else { fail_over() }
     });
     world::now_and_then(Switch::EngineFull, async |mut dice| {
         let length = world::fault_length(&mut dice);

@@ -1,5 +1,6 @@
 //! A client places orders, each a saga of three tasks. The coordinators have machines of their own.
 
+mod losses;
 mod shop;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,8 @@ use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
+use self::losses::is_out_of_reach;
+pub(crate) use self::losses::note_losses_of;
 use self::shop::{Step, Undo};
 use crate::machines::{Program, Service};
 use crate::mix::{Dice, Switch};
@@ -202,26 +205,6 @@ async fn coordinate(program: Program) -> Result<(), Error> {
         () = coordinator.run_on(program.worker(8), Coordinator::RETENTION) => Ok(()),
         never = accept => never,
     }
-}
-
-/// A refusal comes again when a saga repeats its lost calls, but a deadline, a limit or a person
-/// need not. Such a rollback after a loss misses the steps that the engine has forgotten. A lost
-/// one is not repeated if the engine has kept the success of the step that it has undone.
-///
-/// Nothing in the engine tells either from a saga without a loss.
-fn is_out_of_reach(step: Step, status: &Status) -> bool {
-    let account = shop::account(step);
-    let is_missed = status.state == "undone" && account.balance == 1 && !account.has_undo_row;
-    let is_passed = status.state == "done" && account.balance == 0 && account.has_undo_row;
-    let was_cut_short = deadline(step.order).is_some()
-        || has(Switch::StepAttempts)
-        || CANCELLED.lock().contains(&step.order);
-
-    // The engine can lose a person's answer, and keep the refusal that this has overruled.
-    let was_overruled =
-        (0..step.step).any(|earlier| shop::account(Step { step: earlier, ..step }).is_done_by_hand);
-    let is_explained = ((is_missed || is_passed) && was_cut_short) || (is_missed && was_overruled);
-    is_explained && world::has_met(&[Switch::EngineGoesBack])
 }
 
 fn check_deadline(order: u32, status: &Status) {
