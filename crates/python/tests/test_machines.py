@@ -19,8 +19,10 @@ def test_it_starts_its_workers(server: str, tmp_path: Path) -> None:
     path = ":".join(f"/srv/{number}" for number, _ in enumerate(packages, 2))
     python = Path(sys.executable).resolve().relative_to(Path(sys.base_prefix).resolve())
     start = f"export PYTHON='env PYTHONPATH={path} /srv/1/{python}'\n"
+    start += f"TESTS=/srv/{len(packages) + 2}\n"
     script = tmp_path / "script"
     script.write_text(start + (TESTS / "machines" / f"{server}.sh").read_text())
     command = [f"{REPOSITORY}/crates/testbed/hosts.sh", COMMAND, str(script), sys.base_prefix]
-    ran = subprocess.run([*command, *packages], stderr=subprocess.PIPE, text=True, timeout=500)
+    command += [*packages, str(TESTS)]
+    ran = subprocess.run(command, stderr=subprocess.PIPE, text=True, timeout=500)
     assert ran.returncode == 0, ran.stderr

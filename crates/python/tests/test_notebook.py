@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from jupyter_client.manager import start_new_kernel
 
+import edits
 from support import TIMEOUT, eventually, in_thread
 
 CONNECT = 'pool = althing.connect("sqlite:notebook.db").jobs("cells", serializer="pickle")'
@@ -96,3 +97,7 @@ def test_cells_run_again_and_after_an_interrupt(kernel: Any, tmp_path: Path) -> 
     endless = "lambda _: pathlib.Path('started').touch() or time.sleep(600)"
     assert "KeyboardInterrupt" in run(f"list(pool.map({endless}, range(99)))")
     assert not run("assert run(abs, -1) == 1")
+
+
+def test_the_executor_equals_the_notebook_after_each_kind_of_edit(tmp_path: Path) -> None:
+    edits.make_all(tmp_path, "slots=1")

@@ -116,18 +116,33 @@ def test_a_call_that_kills_its_process_fails_alone(pool: Jobs) -> None:
 
 
 def test_a_module_has_the_version_of_the_submitter(
-    pool: Jobs, tmp_path: Path, name: str, monkeypatch: pytest.MonkeyPatch
+    pool: Jobs,
+    tmp_path: Path,
+    name: str,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
     monkeypatch.syspath_prepend(tmp_path)
     file = tmp_path / f"m{name}.py"
     file.write_text("def version(): return 1")
     module = importlib.import_module(file.stem)
     process = pool.submit(os.getpid).result()
+    assert pool.submit(os.getpid).result() == process
+
     file.write_text("def version(): return 20")
+    eventually(lambda: pool.submit(os.getpid).result() != process)
     assert pool.submit(module.version).result() == 1
+    assert "calls run the loaded text until a reload" in caplog.text
+    with althing.connect("mem:").jobs(name, slots=1, serializer="pickle") as later:
+        assert later.submit(module.version).result() == 1
+
     importlib.reload(module)
     assert pool.submit(module.version).result() == 20
-    assert pool.submit(os.getpid).result() == process
+    process = pool.submit(os.getpid).result()
+    importlib.reload(importlib.import_module("colorsys"))
+    pool.submit(abs, 0).result()
+    importlib.reload(sys.modules["colorsys"])
+    eventually(lambda: pool.submit(os.getpid).result() != process)
 
 
 @pytest.mark.parametrize("stop", [signal.SIGKILL, signal.SIGINT])
@@ -233,7 +248,7 @@ def test_writes_to_a_memmap_arrive(pool: Jobs, tmp_path: Path) -> None:
 
 
 def test_a_module_that_only_a_call_imports_has_one_version(
-    pool: Jobs, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    pool: Jobs, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.syspath_prepend(tmp_path)
     cell: dict[str, Any] = {}
@@ -248,8 +263,7 @@ def test_a_module_that_only_a_call_imports_has_one_version(
     assert list(pool.map(cell["level"], edits())) == [1, 1]
     eventually(lambda: pool.submit(cell["level"], 0).result() == 20)
     monkeypatch.setattr(importlib.import_module("lately.inner"), "LEVEL", 3)
-    assert pool.submit(cell["level"], 0).result() == 20
-    assert "calls see `lately.inner.LEVEL` as its file has it" in caplog.text
+    assert pool.submit(cell["level"], 0).result() == 3
 
 
 def test_a_grid_search_resumes(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::TaskTracker;
 
 use super::Interpreter;
-use super::protocol::{AttemptResult, Completion, Payload};
+use super::protocol::{AttemptResult, Completion, Outcome, Payload};
 use crate::link::wire;
 use crate::protocol::AttemptError;
 
@@ -60,15 +60,22 @@ impl ProcessPool {
     /// Runs `call` in an idle or a new process. Cancelling this ends that process.
     pub(super) async fn run(&self, call: &Payload) -> AttemptResult {
         let _slot = self.free.acquire().await.map_err(|_| AttemptError::Stopped)?;
-        let mut process = self.idle_or_new().map_err(|error| {
-            AttemptError::OfMachine(format!("cannot run {:?}: {error}", self.command[0]))
-        })?;
+        // An outdated process ends, and a new one takes any call.
+        for _ in 0..=self.slots {
+            let mut process = self.idle_or_new().map_err(|error| {
+                AttemptError::OfMachine(format!("cannot run {:?}: {error}", self.command[0]))
+            })?;
 
-        let ran = process.run(call).await;
-        if matches!(ran, Completion::Ended(_)) {
-            self.idle.lock().push(process);
+            let Some(ran) = process.run(call).await else {
+                self.exiting.spawn(althing_spawn::boxed(process.shut_down()));
+                continue;
+            };
+            if matches!(ran, Completion::Ended(_)) {
+                self.idle.lock().push(process);
+            }
+            return Ok(ran);
         }
-        Ok(ran)
+        Err(AttemptError::Busy)
     }
 
     /// Waits for the calls that run, and ends all processes.
@@ -113,26 +120,27 @@ impl ProcessPool {
 }
 
 impl Process {
-    async fn run(&mut self, call: &Payload) -> Completion {
+    /// Returns `None` if the process is outdated.
+    async fn run(&mut self, call: &Payload) -> Option<Completion> {
         let (child, socket) = self.child_and_socket();
         let exchange = async {
             wire::send(socket, call).await?;
-            wire::receive(socket).await
+            wire::receive::<Option<Outcome>>(socket).await
         };
 
         tokio::select! {
             biased;
             outcome = exchange => if let Ok(outcome) = outcome {
-                return Completion::Ended(outcome);
+                return outcome.map(Completion::Ended);
             },
             // A child of the call can keep the socket open.
             _ = child.wait() => {}
         }
 
-        Completion::Crashed(match timeout(EXIT_TIMEOUT, child.wait()).await {
+        Some(Completion::Crashed(match timeout(EXIT_TIMEOUT, child.wait()).await {
             Ok(Ok(status)) => status.to_string(),
             _ => "it does not answer".to_owned(),
-        })
+        }))
     }
 
     async fn shut_down(mut self) {

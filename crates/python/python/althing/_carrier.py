@@ -20,6 +20,8 @@ class Settings(NamedTuple):
     is_pickled: bool
     machines: Machines
     resumes: bool
+    initializer: tuple[Function, tuple[Any, ...]] | None
+    """With its arguments."""
 
 
 class Request(NamedTuple):

@@ -1,9 +1,9 @@
 """The connection from which everything else is created."""
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import wraps
-from typing import Concatenate, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from . import _althing
 from ._base import Claim, ClientBase, Consuming, Session
@@ -157,6 +157,8 @@ class Client(ClientBase):
         serializer: Serializer = "json",
         machines: Machines | None = None,
         resume: bool = False,
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[Any] = (),
     ) -> Jobs:
         """Returns an executor whose calls run on all workers of this name.
 
@@ -170,8 +172,12 @@ class Client(ClientBase):
             machines: The hosts of ssh or the nodes of Slurm on which it starts workers.
             resume: After a crash or an exception, the next executor with this argument returns
                 the finished results for equal calls.
+            initializer: With pickle, each process calls it before its first call.
+            initargs: Its arguments.
         """
-        return Jobs(self._session, name, slots, lease, serializer, machines, resume)
+        return Jobs(
+            self._session, name, slots, lease, serializer, machines, resume, initializer, initargs
+        )
 
     def share(self, name: str, *, listen: str | None = None, advertise: str | None = None) -> Share:
         """Returns the shared file or folder with this name.

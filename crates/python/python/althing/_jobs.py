@@ -52,15 +52,22 @@ class Jobs(Executor):
         serializer: Serializer = "json",
         machines: Machines | None = None,
         resume: bool = False,
+        initializer: Function | None = None,
+        initargs: Iterable[Any] = (),
     ) -> None:
         if serializer not in ("json", "pickle"):
             raise InvalidInput(f'{serializer!r} is no serializer (write "json" or "pickle")')
         if not isinstance(machines, Machines | None):
             raise TypeError('`machines` is no `Machines` (write `althing.Machines(["HOST"])`)')
+        if initializer is not None and not callable(initializer):
+            raise TypeError("`initializer` is no function (pass its arguments as `initargs`)")
         is_pickled = serializer == "pickle"
+        start = None if initializer is None else (initializer, tuple(initargs))
         self.name = name
         self._session = session
-        self._settings = Settings(name, slots, lease, is_pickled, machines or Machines(), resume)
+        self._settings = Settings(
+            name, slots, lease, is_pickled, machines or Machines(), resume, start
+        )
         self._slots = _althing.cores() if slots is None else slots
         self._functions = Functions()
         self._starting = threading.RLock()
@@ -71,6 +78,8 @@ class Jobs(Executor):
             require("cloudpickle", '`serializer="pickle"`')
         if machines:
             self._require_pickle("`machines`")
+        if start:
+            self._require_pickle("`initializer`")
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Adds a call. If it fails, its future has `TaskFailed`, or with pickle its own exception.

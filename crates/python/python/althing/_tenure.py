@@ -83,7 +83,7 @@ class Tenure:
         return found is not None and found[0] not in (self.run, self._previous_run)
 
     def _acquire(self, make_room: Callable[[], bool]) -> Guard:
-        name, _, lease, is_pickled, _, resumes = self._settings
+        name, _, lease, is_pickled, _, resumes, _ = self._settings
         with suppress(Busy):
             return self._lock.hold()
         wait = lease.total_seconds() if isinstance(lease, timedelta) else lease

@@ -35,6 +35,9 @@ for n in 1 2; do
     [ -z "$(on $n ls /tmp)" ]
 done
 
+: The host reads the data files from a shared folder, and follows each edit in a notebook.
+$PYTHON "$TESTS/edits.py" /srv/open/edits "machines=althing.Machines('1/h2', python='$PYTHON')"
+
 : A host that cannot work says why.
 exits 1 $PYTHON -c 'import common; common.executor("h1", "python-9").submit(abs, 1).result()'
 grep 'Aborted: no machine runs the calls of `job`: h1: .*python-9: .*not found' said

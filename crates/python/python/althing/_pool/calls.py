@@ -18,9 +18,11 @@ from .._tenure import Tenure
 from ..errors import TaskFailed
 from .files import File, OwnFolder
 from .fingerprint import fingerprint
+from .initializer import Initializer, add_scopes
 from .machines import INTERPRETER, Plan, address, agent_command
 from .parcels import Packer, Parcel, Pickler, ValuePickler, unpack
 from .program import Program, Snapshot
+from .resuming import Explainer, Key
 
 
 class WorkerTraceback(Exception):
@@ -43,7 +45,12 @@ class PickledCalls:
         plan = Plan(settings.name, tenure.run, settings.lease, agent, self._kept)
         self._pool, self.answers = _althing.Pool.open(plan, INTERPRETER)
         self._folder = OwnFolder(self._pool.folder)
-        self._program = Program(self._folder)
+        self._initializer = settings.initializer and Initializer(
+            self._folder, *settings.initializer
+        )
+        self._program = Program(self._folder, self._initializer)
+        self._tenure = tenure
+        self._explainer = Explainer(settings.name, self._kept, tenure.kept) if self._kept else None
         self._differences: set[str] = set()
         self._work = self._pool.work(
             session.connection, settings.slots, settings.machines, address()
@@ -58,11 +65,16 @@ class PickledCalls:
             start = batch[self] = batch.get(self) or self._start(function)
             packer = start.packer.branch()
         packer.add([tuple(kwargs), *args, *kwargs.values()])
+        if self._initializer:
+            add_scopes(packer)
+        self._folder.keep_for_next_call(packer.parcel.files)
+
         # Two fingerprints cannot tell which futures the function and the arguments share.
         rest = (function if start.packer.pickler.needs else None, args, kwargs)
-        own = start.fingerprint + fingerprint(rest) if self._kept else b""
+        fingerprints = (start.fingerprint, fingerprint(rest) if self._kept else b"")
         codes = start.packer.pickler.codes | packer.pickler.codes
-        return _Call(self._pool, packer, self._program.snapshot(codes, continues_map), own)
+        program = self._program.snapshot(codes, continues_map)
+        return _Call(self._pool, packer, program, fingerprints, self._explainer)
 
     def scatter(self, value: object) -> Result:
         return Result(value, Packer(self._folder, ValuePickler).add([value]))
@@ -92,6 +104,8 @@ class PickledCalls:
 
     def close(self) -> None:
         self.stop()
+        if self._explainer:
+            self._explainer.note_end(sum(map(len, self._tenure.kept.values())))
         try:
             self._work.wait()
         finally:
@@ -117,24 +131,31 @@ class PickledCalls:
 
 
 class _Call:
-    def __init__(self, pool: _althing.Pool, packer: Packer, program: Snapshot, own: bytes) -> None:
+    def __init__(
+        self,
+        pool: _althing.Pool,
+        packer: Packer,
+        program: Snapshot,
+        fingerprints: tuple[bytes, bytes],
+        explainer: Explainer | None,
+    ) -> None:
+        """`fingerprints` are those of the function and of the arguments."""
         self.needs: Sequence[Future[Any]] = packer.pickler.needs
         self._pool = pool
         self._parcel = packer.parcel
         self._program = program
-        self._fingerprint = own
+        self._fingerprints = fingerprints
+        self._explainer = explainer
 
     def key(self) -> str:
-        digest = hashlib.sha256(self._program.digest + self._fingerprint)
-        for parcel in self._needed:
-            if not parcel.fingerprint:
-                parcel.fingerprint = fingerprint(unpack(parcel.layout, parcel.folder))
-            digest.update(parcel.fingerprint)
-        return digest.hexdigest()[:32]
+        return str(self._key)
 
     def enter(self, ticket: dict[str, Any]) -> str:
-        files = [self._program.file, *self._parcel.files]
-        layout = {**self._parcel.layout, "program": self._program.file.path.name}
+        if self._explainer:
+            self._explainer.note_run(self._key, self._program)
+
+        files = [*self._program.files, *self._parcel.files]
+        layout = {**self._parcel.layout, "program": files[0].path.name}
         if self.needs:
             files += [file for parcel in self._needed for file in parcel.files]
             # Many small results together need a file too.
@@ -145,6 +166,16 @@ class _Call:
             layout["needs"] = self._layouts.layout
         self._pool.add(ticket["number"], json.dumps(layout), [it.path.name for it in files])
         return json.dumps(ticket)
+
+    @cached_property
+    def _key(self) -> Key:
+        function, arguments = self._fingerprints
+        digest = hashlib.sha256(arguments)
+        for parcel in self._needed:
+            if not parcel.fingerprint:
+                parcel.fingerprint = fingerprint(unpack(parcel.layout, parcel.folder))
+            digest.update(parcel.fingerprint)
+        return Key(self._program.digest, function.hex()[:16], digest.hexdigest()[:32])
 
     @cached_property
     def _needed(self) -> list[Parcel]:

@@ -7,9 +7,6 @@ import weakref
 from contextlib import suppress
 from pathlib import Path
 
-# Files that no call needs stay up to these limits, because the next call may have the same value.
-_RECENT_MAX = 256
-_RECENT_BYTES_MAX = 1 << 30
 _CHUNK_BYTES = 256 << 10
 _SAMPLES = 1024
 # The number of files that a value is compared with, if its samples match theirs.
@@ -82,7 +79,7 @@ class OwnFolder(Folder):
         self._by_sample: weakref.WeakValueDictionary[tuple[int, int, int], File] = (
             weakref.WeakValueDictionary()
         )
-        self._recent: dict[File, int] = {}
+        self._spare: dict[Path, File] = {}
         self._lock = threading.Lock()
 
     def store(self, content: memoryview) -> File:
@@ -95,16 +92,19 @@ class OwnFolder(Folder):
                 if not file or file.has(content):
                     break
                 file = None
-            file = file or File(self._write(content), is_owned=True)
+            if not file:
+                file = File(self._write(content), is_owned=True)
+                # Only an array takes a weak reference.
+                with suppress(TypeError):
+                    weakref.finalize(content.obj, self._spare.pop, file.path, None).atexit = False
             self._by_sample[size, sample, position] = file
-            self._remember(file, size)
         return file
 
-    def _remember(self, file: File, size: int) -> None:
-        self._recent[file] = self._recent.pop(file, size)
-        limit = _RECENT_BYTES_MAX + max(self._recent.values())
-        while len(self._recent) > _RECENT_MAX or sum(self._recent.values()) > limit:
-            del self._recent[next(iter(self._recent))]
+    def keep_for_next_call(self, files: list[File]) -> None:
+        """Keeps the files of the latest call that has any, while the program has their arrays."""
+        if files:
+            self._spare.clear()
+            self._spare.update((file.path, file) for file in files)
 
 
 def _remove(path: Path, owner: int) -> None:

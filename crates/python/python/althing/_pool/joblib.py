@@ -1,7 +1,7 @@
 """Runs the calls of joblib, and so of scikit-learn, in an executor."""
 
 from collections.abc import Callable
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import islice
 from typing import Any
 
@@ -21,6 +21,7 @@ class Backend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]
         self._size = size
         self._resumes = resumes
         self._open: dict[Any, Any] = {}
+        self._calling_back = ThreadPoolExecutor(1, "althing-joblib")
 
     def effective_n_jobs(self, n_jobs: int | None) -> int:
         if n_jobs == 0:
@@ -43,7 +44,10 @@ class Backend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]
             # joblib submits from a callback, where it would never see the error.
             future = CallFuture()
             future._finish(error)
-        if callback:
+        if callback and future.done():
+            # The callback submits the next batch, so each kept result would deepen the stack.
+            self._calling_back.submit(callback, future)
+        elif callback:
             self._open[future] = callback.parallel
             future.add_done_callback(self._open.pop)
             future.add_done_callback(callback)

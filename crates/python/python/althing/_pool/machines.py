@@ -15,7 +15,7 @@ from ..records import Duration
 # The last number counts the changes of what a submitter and a process say to each other.
 VERSION = (
     f"{sys.implementation.name} {sys.version_info.major}.{sys.version_info.minor} "
-    f"with althing {_althing.VERSION} (calls 1)"
+    f"with althing {_althing.VERSION} (calls 2)"
 )
 # With `-P`, no file in the working folder hides a module that the start needs.
 INTERPRETER = ([sys.executable, "-P", "-m", f"{__package__}.process"], VERSION)

@@ -3,43 +3,44 @@
 import ast
 import dis
 import os
+import pickle
 import sys
 import tokenize
 import warnings
-from collections import Counter
+from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from types import CodeType, FunctionType
+from types import CodeType
 
 from .._base import log
 from .._imports import file_of, imported_by
-from .._system import start_time
 from .._version import is_of_program, loaded_variables
+from .constants import constants_in, is_immutable
 
-_STARTED = start_time()
+# A later executor must not take a newer file for what this process has loaded.
+_recorded: dict[str, "Module"] = {}
 
 
 class Module:
-    """The text of a module that is loaded, or that a call imports."""
+    """The text of one load of a module, or of a module that only calls import."""
 
     def __init__(self, name: str, path: Path) -> None:
         self.name = name
         self.path = str(path)
+        self.edits = 0
+        """How often its file has changed without a reload."""
         self._modified = _modified(self.path)
         self._spec = loaded_variables(name).get("__spec__")
-        self._codes = _codes(name)
-        self._has_warned = False
+        self._known_autoreloads = (None, self._modified, _autoreloaded(name))
+
         with tokenize.open(path) as file, warnings.catch_warnings(action="ignore"):
             self.text = file.read()
             tree = ast.parse(self.text)
-            if self._modified > _STARTED:
-                self._check_code(compile(tree, path, "exec", dont_inherit=True))
         package = name if path.stem == "__init__" else name.rpartition(".")[0]
         self.imports = set(imported_by(tree, package))
-        self._constants = _constants(tree)
-        self.check_constants()
+        self._constants = constants_in(tree, package)
 
     @classmethod
     def find(cls, name: str) -> "Module | None":
@@ -51,37 +52,47 @@ class Module:
             path = Path(str(variables.get("__file__"))).absolute()
             is_source = path.suffix == ".py" and variables.get("__name__") == name
             if is_source and is_of_program(variables, "__main__") and not _is_installed(name, path):
-                return cls(name, path)
+                known = _recorded.get(name)
+                if not (known and known.path == str(path) and known.is_current()):
+                    _recorded[name] = cls(name, path)
+                return _recorded[name]
         return None
 
-    def is_reloaded(self) -> bool:
-        return loaded_variables(self.name).get("__spec__") is not self._spec
-
-    def is_edited(self) -> bool:
-        """Returns whether this process would run other code by now."""
-        if _modified(self.path) == self._modified:
+    def is_current(self) -> bool:
+        """Returns whether this process would still run this text."""
+        is_reloaded = loaded_variables(self.name).get("__spec__") is not self._spec
+        if is_reloaded or _autoreloaded(self.name) not in self._known_autoreloads:
             return False
-        # IPython's autoreload replaces only the code of functions.
-        return self.name not in sys.modules or _codes(self.name) != self._codes
+        if (modified := _modified(self.path)) == self._modified:
+            return True
+        if self.name not in sys.modules:
+            return False
 
-    def check_constants(self) -> None:
+        if not self.edits:
+            message = "the file of `%s` has changed; calls run the loaded text until a reload"
+            log.warning(message, self.name)
+        self._modified = modified
+        self.edits += 1
+        return True
+
+    @property
+    def constants(self) -> list[str]:
+        return [name for name in self._constants if self._has_constant(name, frozenset())]
+
+    def pickled_constants(self) -> dict[str, str]:
         variables = loaded_variables(self.name)
-        for name, written in self._constants.items():
-            loaded = variables.get(name, written)
-            if type(loaded) is not type(written) or loaded != written:
-                self._warn(name, "pass the value as an argument")
+        values = ((name, variables[name]) for name in self.constants if name in variables)
+        return {
+            name: b64encode(pickle.dumps(it)).decode() for name, it in values if is_immutable(it)
+        }
 
-    def _check_code(self, compiled: CodeType) -> None:
-        written = set(map(_effect, _within(compiled)))
-        for code in self._codes:
-            if code.co_filename == self.path and _effect(code) not in written:
-                self._warn(code.co_qualname, "reload the module")
-
-    def _warn(self, name: str, hint: str) -> None:
-        if not self._has_warned:
-            message = "calls see `%s.%s` as its file has it, and not as this process does (%s)"
-            log.warning(message, self.name, name, hint)
-        self._has_warned = True
+    def _has_constant(self, name: str, importers: frozenset[str]) -> bool:
+        if name not in self._constants or self.name in importers:
+            return False
+        return all(
+            module in _recorded and _recorded[module]._has_constant(source, importers | {self.name})
+            for module, source in self._constants[name]
+        )
 
 
 def imports_of(code: CodeType) -> Iterator[str]:
@@ -107,38 +118,14 @@ def _modified(path: str) -> float:
     return 0
 
 
-def _codes(module: str) -> list[CodeType]:
-    values = list(loaded_variables(module).values())
-    members = [member for it in values if isinstance(it, type) for member in vars(it).values()]
-    return [it.__code__ for it in values + members if type(it) is FunctionType]
-
-
-def _within(code: CodeType) -> Iterator[CodeType]:
-    yield code
-    for inner in code.co_consts:
-        if isinstance(inner, CodeType):
-            yield from _within(inner)
-
-
-def _effect(code: CodeType) -> object:
-    constants = (_effect(it) if isinstance(it, CodeType) else it for it in code.co_consts)
-    return code.co_name, code.co_names, *constants
-
-
-def _constants(tree: ast.Module) -> dict[str, object]:
-    """Returns the public variables that the file sets once, to a number, a text or `None`."""
-    stored = Counter(
-        it.id for it in ast.walk(tree) if isinstance(it, ast.Name) and isinstance(it.ctx, ast.Store)
-    )
-    constants: dict[str, object] = {}
-    for node in tree.body:
-        match node:
-            case ast.Assign([ast.Name(name)], ast.Constant(value)) | ast.AnnAssign(
-                ast.Name(name), _, ast.Constant(value)
-            ):
-                if stored[name] == 1 and not name.startswith("_"):
-                    constants[name] = value
-    return constants
+def _autoreloaded(module: str) -> float | None:
+    """Returns the time of the file that IPython has last taken. It can patch without a reload."""
+    if "IPython.extensions.autoreload" not in sys.modules:
+        return None
+    with suppress(AttributeError, KeyError):
+        magics = sys.modules["IPython"].get_ipython().magics_manager.registry["AutoreloadMagics"]
+        return float(magics._reloader.modules_mtimes[module])
+    return None
 
 
 def _is_installed(module: str, path: Path) -> bool:

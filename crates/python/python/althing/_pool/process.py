@@ -19,7 +19,8 @@ from ..worker._process import end_forked_child
 from . import parcels
 from .files import Folder
 from .importer import Importer
-from .parcels import Packer, Parcel, ResultPickler, unpack
+from .initializer import Initialized
+from .parcels import Layout, Packer, Parcel, ResultPickler, unpack
 
 # The lengths of the JSON and of a payload, which is empty here.
 _HEADER = struct.Struct(">II")
@@ -50,10 +51,15 @@ class Runner:
     def __init__(self, folder: Folder) -> None:
         self._folder = folder
         self._importer = Importer()
+        self._initialized: Initialized | None = None
+        self._differences: list[str] = []
         self._process = os.getpid()
 
-    def answer(self, call: dict[str, Any]) -> dict[str, Any]:
+    def answer(self, call: dict[str, Any]) -> dict[str, Any] | None:
+        """Returns `None` if the call needs a new process."""
         try:
+            if not self._importer.use(self._folder.path, call["program"]):
+                return None
             function, names, *values = self._unpack(call)
         except BaseException as error:
             return self._failure(error, is_lacking=isinstance(error, Exception))
@@ -75,13 +81,28 @@ class Runner:
     def _unpack(self, call: dict[str, Any]) -> list[Any]:
         # cloudpickle would reuse a class, with what an earlier call has stored in it.
         parcels.CLASS_BY_ID.clear()
-        self._importer.use(self._folder.path, call["program"])
+        if initializer := self._importer.initializer:
+            self._initialized = self._initialized or self._initialize(initializer)
+            parcels.CLASS_BY_ID.update(self._initialized.classes)
+
         try:
             layouts = unpack(call["needs"], self._folder)[0] if "needs" in call else []
             parcels.needed_results += [unpack(it, self._folder)[0] for it in layouts]
-            return unpack(call, self._folder)
+            values = unpack(call, self._folder)
         finally:
             parcels.needed_results.clear()
+
+        if self._initialized:
+            self._initialized.share_with(values.pop())
+        # The call can change the variables of a module.
+        self._differences += self._importer.new_differences()
+        return values
+
+    def _initialize(self, layouts: list[Layout]) -> Initialized:
+        initialized = Initialized(layouts, self._folder)
+        self._differences += self._importer.new_differences()
+        initialized.run()
+        return initialized
 
     def _pack(self, value: object) -> Parcel:
         return Packer(self._folder, ResultPickler).add([value])
@@ -99,8 +120,9 @@ class Runner:
         return self._outcome(parcel) | {"failure": failure, "is_lacking": is_lacking}
 
     def _outcome(self, parcel: Parcel) -> dict[str, Any]:
-        if differences := self._importer.new_differences():
+        if differences := self._differences + self._importer.new_differences():
             parcel.layout["differences"] = differences
+            self._differences = []
         files = [it.path.name for it in parcel.files]
         return {"parcel": {"text": json.dumps(parcel.layout), "files": files}, "is_lacking": False}
 

@@ -1,7 +1,7 @@
 """The connection from which everything else is created."""
 
 import sys
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
@@ -124,9 +124,13 @@ class Client(ClientBase):
         serializer: Serializer = "json",
         machines: Machines | None = None,
         resume: bool = False,
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[Any] = (),
     ) -> Jobs:
         """Returns an executor for `loop.run_in_executor` and `async with`."""
-        return Jobs(self._session, name, slots, lease, serializer, machines, resume)
+        return Jobs(
+            self._session, name, slots, lease, serializer, machines, resume, initializer, initargs
+        )
 
     def share(self, name: str, *, listen: str | None = None, advertise: str | None = None) -> Share:
         """Returns the shared file or folder with this name."""
