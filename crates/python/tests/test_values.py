@@ -1,7 +1,7 @@
 """A value arrives equal, or is refused."""
 
 import json
-from collections import Counter
+from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
@@ -11,10 +11,13 @@ from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+import pandas as pd  # type: ignore[import-untyped]
 import pytest
+from django.utils.datastructures import MultiValueDict
+from django.utils.functional import lazystr
 from pydantic import BaseModel, Field, HttpUrl, SecretStr
 
-from althing import Client
+from althing import Client, InvalidInput, register_type
 from althing._codec import decode, encode
 from support import TIMEOUT
 
@@ -95,3 +98,53 @@ def test_a_newer_dataclass_takes_an_older_value_if_it_has_defaults() -> None:
     assert decode(encode(Price(1)).replace('"tags":[],', "")) == Price(1)
     with pytest.raises(TypeError, match="lacks the field"):
         decode(encode(Price(1)).replace('"cents":100,', ""))
+
+
+@pytest.mark.parametrize("value", [ID, Decimal("1.10"), b"a", {1}, (1, ID), "a", 1.5, [ID], 7])
+def test_a_subclass_arrives_as_its_base(value: Any) -> None:
+    subclass = type("Special", (type(value),), {"__str__": lambda _: "special"})
+    arrived = decode(encode(subclass(int=7) if value is ID else subclass(value)))
+    assert (arrived, type(arrived)) == (value, type(value))
+
+    strict = type("Strict", (subclass,), {"__eq__": lambda one, other: one is other})
+    with pytest.raises(TypeError, match="would not arrive equal"):
+        encode(strict(int=7) if value is ID else strict(value))
+
+
+def test_the_values_of_libraries_arrive_equal_or_are_refused() -> None:
+    repeated_hour = pd.Timestamp("2026-10-25 01:30", tz="UTC").tz_convert("Europe/Berlin")
+    assert decode(encode(repeated_hour)).timestamp() == repeated_hour.timestamp()
+    assert repr(decode(encode([pd.Timedelta(1, "s"), lazystr("a")]))) == repr(
+        [timedelta(0, 1), "a"]
+    )
+
+    class Status(str, Enum):  # noqa: UP042
+        PAID = "paid"
+        OPEN = "open"
+
+    for value in [{Status.PAID: ID, Status.OPEN: None}, defaultdict(list, a=[ID])]:
+        assert decode(encode(value)) == value
+    for unequal in [pd.Timestamp(1), pd.NaT, MultiValueDict({"tag": ["a", "b"]})]:
+        with pytest.raises(TypeError):
+            encode(unequal)
+
+
+def test_a_registered_type_travels_in_its_own_form() -> None:
+    class Money:
+        def __init__(self, amount: Decimal) -> None:
+            self.amount = amount
+
+    class Tip(Money):
+        pass
+
+    register_type(Money, lambda it: it.amount, Money, name="money")
+    text = encode({"prices": [Money(Decimal("1.10"))] * 2})
+    assert json.loads(text)["prices"] == ["1.10"] * 2
+    assert [repr(it.amount) for it in decode(text)["prices"]] == ["Decimal('1.10')"] * 2
+
+    with pytest.raises(TypeError, match="lacks the type `cash`"):
+        decode(text.replace("money", "cash"))
+    with pytest.raises(TypeError, match="would not arrive equal"):
+        encode(Tip(Decimal(1)))
+    with pytest.raises(InvalidInput, match="two types"):
+        register_type(Tip, str, Tip, name="money")

@@ -14,6 +14,7 @@ from ._members import Barrier, Election, Group
 from ._password import with_password
 from ._pool.machines import Machines
 from ._queue import Delivery, Queue
+from ._registered import register_type
 from ._ring import Ring
 from ._share import Peer, Share
 from .errors import (
@@ -92,5 +93,6 @@ __all__ = [
     "Unsafe",
     "Unsupported",
     "connect",
+    "register_type",
     "with_password",
 ]

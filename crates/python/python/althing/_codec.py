@@ -2,13 +2,15 @@
 
 A value arrives equal, or is refused. It is plain JSON, as Rust reads it: a UUID is its text. The
 types that JSON lacks stand beside it under `$types`, as a tree of the value's shape. A node has the
-`type` of its value, and the nodes of its `items`, or one node for `each` item.
+`type` of its value, and the nodes of its `items`, or one node for `each` item. That of
+a registered type has the node of its encoded value under `as`.
 """
 
 import json
 from typing import Any
 
-from ._values import PLAIN, build, dump_model, take_apart
+from ._registered import Conversion, by_class, conversion_named, conversion_of
+from ._values import PLAIN, build, dump_model, require_equal, take_apart
 
 _ENCODER = json.JSONEncoder(allow_nan=False, separators=(",", ":"))
 TYPES = "$types"
@@ -52,6 +54,8 @@ def _split_all(value: object) -> tuple[Any, Node]:
 
 def _split(value: object) -> tuple[Any, Node]:
     """Returns the value as JSON has it, and its node, which is empty if it needs none."""
+    if by_class and (conversion := conversion_of(type(value))):
+        return _split_registered(value, conversion)
     plain, node = take_apart(value)
     if not isinstance(plain, (dict, list)):
         return plain, node
@@ -61,6 +65,15 @@ def _split(value: object) -> tuple[Any, Node]:
         if node.get("type") != "model":
             raise
         return dump_model(value)
+
+
+def _split_registered(value: object, conversion: Conversion) -> tuple[Any, Node]:
+    encoded = conversion.encode(value)
+    if type(value) is not conversion.kind:
+        require_equal(value, lambda: conversion.decode(encoded))
+
+    plain, inner = _split(encoded)
+    return plain, {"type": "registered", "class": conversion.name, "as": inner}
 
 
 def _split_items(plain: Any) -> Node:
@@ -78,6 +91,8 @@ def _split_items(plain: Any) -> Node:
 
 
 def _join(plain: Any, node: Node) -> Any:
+    if "as" in node:
+        return conversion_named(node["class"]).decode(_join(plain, node["as"]))
     if "each" in node:
         for key in plain if isinstance(plain, dict) else range(len(plain)):
             plain[key] = _join(plain[key], node["each"])

@@ -22,9 +22,18 @@ PLAIN = frozenset([str, int, float, bool, type(None)])
 
 def _copy_of(mapping: Mapping[Any, object]) -> dict[str, object]:
     for key in mapping:
-        if not isinstance(key, str):
-            raise TypeError(f"JSON would turn the key {key!r} into text (use text keys)")
+        if type(key) is not str:
+            return {_as_text(key): item for key, item in mapping.items()}
     return dict(mapping.items())
+
+
+def _as_text(key: object) -> str:
+    if not isinstance(key, str):
+        raise TypeError(f"JSON would turn the key {key!r} into text (use text keys)")
+    text = str.__str__(key)
+    if key not in {text}:
+        raise unequal_error(key, "use plain text keys")
+    return text
 
 
 def _as_duration(span: timedelta) -> dict[str, int]:
@@ -39,8 +48,8 @@ _STANDARD: dict[type, tuple[Callable[[Any], Any], Callable[[Any], Any]]] = {
     frozenset: (list, frozenset),
     Counter: (_copy_of, Counter),
     OrderedDict: (_copy_of, OrderedDict),
-    UUID: (str, UUID),
-    Decimal: (str, Decimal),
+    UUID: (UUID.__str__, UUID),
+    Decimal: (Decimal.__str__, Decimal),
     PosixPath: (str, PosixPath),
     PurePosixPath: (str, PurePosixPath),
     bytes: (lambda it: b64encode(it).decode(), b64decode),
@@ -50,6 +59,14 @@ _STANDARD: dict[type, tuple[Callable[[Any], Any], Callable[[Any], Any]]] = {
     timedelta: (_as_duration, lambda it: timedelta(0, it["secs"], it["nanos"] // 1000)),
 }
 _READERS = {kind.__name__: read for kind, (_, read) in _STANDARD.items()}
+# How a subclass of one of JSON's own types becomes that type.
+_COPIERS: dict[type, Callable[[Any], Any]] = {
+    str: str.__str__,
+    int: int.__int__,
+    float: float.__float__,
+    list: list,
+    dict: _copy_of,
+}
 
 
 def take_apart(value: Any) -> tuple[Any, dict[str, Any]]:
@@ -59,20 +76,22 @@ def take_apart(value: Any) -> tuple[Any, dict[str, Any]]:
         return list(value), {}
     if kind is dict:
         return _copy_of(value), {}
+    if kind in PLAIN:
+        return value, {}
     if kind in _STANDARD:
-        return _STANDARD[kind][0](value), {"type": kind.__name__, **_zone_of(value)}
+        return _take_standard_apart(value, kind)
     # The receiver need not know these classes, because the value of their base class is equal.
-    if isinstance(value, tuple):
+    if isinstance(value, tuple) and hasattr(kind, "_make"):
         return list(value), {"type": "tuple", "class": class_name(kind)}
     if isinstance(value, Enum):
         is_plain = isinstance(value, str | int | float)
         name = class_name(kind) if is_plain else _required_name(kind)
         plain = value.value if type(value.value) in PLAIN else [value.value]
         return plain, {"type": "constant" if is_plain else "enum", "class": name}
-    if isinstance(value, str | int | float | None):
-        return value, {}
-    if isinstance(value, dict | list):
-        return _copy_of(value) if isinstance(value, dict) else list(value), {}
+    if base := next((it for it in kind.__mro__ if it in _STANDARD or it in _COPIERS), None):
+        return _take_subclass_apart(value, base)
+    if _is_lazy_text(kind):
+        return _take_subclass_apart(value, str, str)
     if dataclasses.is_dataclass(kind):
         fields = {it.name: getattr(value, it.name) for it in dataclasses.fields(kind)}
         # The subscript of a generic class is no part of its value.
@@ -82,7 +101,8 @@ def take_apart(value: Any) -> tuple[Any, dict[str, Any]]:
         return fields | others, {"type": "dataclass", "class": _required_name(kind)}
     if _is_model(kind):
         return _take_model_apart(value)
-    raise TypeError(f"a `{kind.__qualname__}` has no form in JSON (pass its ID, or a dataclass)")
+    hint = "pass its ID or a dataclass, or call `althing.register_type`"
+    raise TypeError(f"a `{kind.__qualname__}` has no form in JSON ({hint})")
 
 
 def build(plain: Any, node: dict[str, Any]) -> Any:
@@ -105,6 +125,41 @@ def build(plain: Any, node: dict[str, Any]) -> Any:
         return _build_model(kind, plain, node)
     wanted = node.get("class", name)
     raise TypeError(f"this process lacks the type `{wanted}` (import it at the top of a module)")
+
+
+def require_equal(value: Any, copy: Callable[[], object]) -> None:
+    """Raises `TypeError` unless what the receiver would get is equal to `value`."""
+    with suppress(Exception):
+        arrived = copy()
+        # In an hour that a zone repeats, no time equals one with another `tzinfo`.
+        if value == arrived or (isinstance(value, datetime) and not value - arrived):  # type: ignore[operator]
+            return
+    raise unequal_error(value, "convert it first, or call `althing.register_type`")
+
+
+def unequal_error(value: object, hint: str) -> TypeError:
+    return TypeError(f"this `{type(value).__qualname__}` would not arrive equal ({hint})")
+
+
+def _take_standard_apart(value: Any, kind: type) -> tuple[Any, dict[str, Any]]:
+    return _STANDARD[kind][0](value), {"type": kind.__name__, **_zone_of(value)}
+
+
+def _take_subclass_apart(
+    value: Any, base: type, copier: Callable[[Any], Any] | None = None
+) -> tuple[Any, dict[str, Any]]:
+    node: dict[str, Any] = {}
+    if base in _COPIERS:
+        plain = (copier or _COPIERS[base])(value)
+    else:
+        plain, node = _take_standard_apart(value, base)
+    require_equal(value, lambda: build(plain, node) if node else plain)
+    return plain, node
+
+
+def _is_lazy_text(kind: type) -> bool:
+    functional = sys.modules.get("django.utils.functional")
+    return bool(functional and issubclass(kind, functional.Promise))
 
 
 def _zone_of(value: object) -> dict[str, object]:
@@ -184,5 +239,6 @@ def _build_model(kind: Any, plain: Any, node: dict[str, Any]) -> object:
 
 
 def _unequal(model: object) -> TypeError:
-    hint = "check its secrets and private attributes, or send its plain fields"
-    return TypeError(f"this `{type(model).__qualname__}` would not arrive equal ({hint})")
+    return unequal_error(
+        model, "check its secrets and private attributes, or send its plain fields"
+    )
