@@ -19,6 +19,8 @@
 //! A process takes the schedule's lock for each tick, so runs do not overlap. It stores the tick in
 //! a key by compare-and-set before the work starts, so no tick runs twice even if the lock is lost.
 
+#[doc(hidden)]
+pub use althing_work::schedule::SendHook;
 pub use althing_work::schedule::{Cron, Missed, Schedule, Status, Tick};
 
 // Only the command reads crontabs.

@@ -53,7 +53,7 @@ mod _althing {
         call::{Call, Notifier},
         claim::{Guard, Resource},
         connection::{Connection, exported_url, translate_url},
-        feeder::Feeder,
+        feeder::{Feeder, Tick},
         fork::{after_fork, before_fork},
         gossip::{Gossip, Remote},
         jobs::{Job, Submission, Task},
@@ -71,9 +71,13 @@ mod _althing {
         stream::Stream,
         supervisor::{Mark, StopCount, parse_seconds},
         tasks::{LocalRun, PreparedFlow, Status, Tracker, add_extras, find_records},
-        worker::{Attempt, Death, Worker, cores},
+        worker::{Attempt, Death, Stall, Worker, cores},
     };
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");
+    #[pymodule_export]
+    const FRAMEWORK_TASK: &str = althing::tasks::binding::FRAMEWORK_TASK;
+    #[pymodule_export]
+    const UNKNOWN_TASK_REASON: &str = althing::tasks::binding::UNKNOWN_TASK_REASON;
 }

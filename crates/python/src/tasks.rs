@@ -104,6 +104,19 @@ impl Tracker {
         })
     }
 
+    #[staticmethod]
+    fn of_local(
+        py: Python<'_>,
+        connection: &Connection,
+        queue: String,
+        message: Fields<Outgoing>,
+    ) -> PyResult<Call> {
+        let message = Message::from(message.0);
+        connection.finishing(py, async move |althing| {
+            binding::Tracker::of_local(althing.as_client(), &queue, &message).await.map(Self)
+        })
+    }
+
     #[getter]
     fn id(&self) -> &str {
         self.0.id()
@@ -252,6 +265,7 @@ fn chain(stages: &Bound<'_, PyAny>) -> PyResult<Flow> {
 /// `althing.tasks._flows.Options`.
 #[derive(FromPyObject)]
 pub(crate) struct FlowOptions {
+    token: String,
     id: Option<String>,
     keep: Option<Seconds>,
     retention: Option<Seconds>,
@@ -271,15 +285,21 @@ impl PreparedFlow {
         stages: &Bound<'_, PyAny>,
         options: Fields<FlowOptions>,
     ) -> PyResult<Call> {
-        let FlowOptions { id, keep, retention, on_failure, is_for_transaction } = options.0;
+        let FlowOptions { token, id, keep, retention, on_failure, is_for_transaction } = options.0;
         let mut flow = id.into_iter().fold(chain(stages)?, Flow::id);
         flow = keep.map(|time| time.0).into_iter().fold(flow, Flow::keep_result);
         flow = retention.map(|time| time.0).into_iter().fold(flow, Flow::retention);
         flow = on_failure.map(Step::from).into_iter().fold(flow, Flow::on_failure);
 
         connection.finishing(py, async move |althing| {
-            Ok(Self(flow.prepare(althing.as_client(), is_for_transaction).await?.into()))
+            Ok(Self(flow.prepare_as(token, althing.as_client(), is_for_transaction).await?.into()))
         })
+    }
+
+    /// See [`Flow::message_ids`].
+    #[staticmethod]
+    fn message_ids(stages: &Bound<'_, PyAny>, token: String) -> PyResult<Vec<String>> {
+        chain(stages)?.message_ids(token).map_err(raise)
     }
 
     #[getter]

@@ -1,19 +1,20 @@
 //! The library's worker, for the tasks of Python. It only passes attempts to Python's main thread.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use althing::queue::Consumer;
-use althing::tasks::binding::DeathHook;
+use althing::tasks::binding::{self, DeathHook};
 use althing::tasks::{DeadTask, Registry};
 use althing::work::{self, Ending, Failure, Slots};
-use althing::{Error, ErrorKind};
+use althing::{AsClient as _, Error, ErrorKind};
 use futures_util::FutureExt as _;
 use pyo3::prelude::*;
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::timeout;
 
 use crate::call::Call;
 use crate::connection::Connection;
@@ -113,12 +114,30 @@ impl Worker {
         }))
     }
 
+    fn stall(&self, queues: BTreeSet<String>) -> PyResult<Stall> {
+        let stall = binding::Stall::new(&self.0.get().map_err(raise)?.worker, queues);
+        Ok(Stall(Arc::new(stall.into())))
+    }
+
     fn stop(&self) {
         self.0.get().into_iter().for_each(|shared| shared.worker.stop());
     }
 
     fn interrupt(&self) {
         self.0.get().into_iter().for_each(|shared| shared.worker.interrupt());
+    }
+}
+
+#[pyclass(frozen, module = "althing._althing")]
+pub(crate) struct Stall(Arc<tokio::sync::Mutex<binding::Stall>>);
+
+#[pymethods]
+impl Stall {
+    fn is_deadlock(&self, py: Python<'_>, connection: &Connection) -> PyResult<Call> {
+        let stall = self.0.clone();
+        connection.cancellable(py, async move |althing| {
+            stall.lock().await.is_deadlock(althing.as_client()).await
+        })
     }
 }
 
@@ -136,10 +155,14 @@ async fn pass(
     tokio::select! {
         biased;
         result = &mut result => return result,
-        // Only a signal reaches a thread that waits in a system call. This one is harmless.
-        _ = interrupt.wait() => { let _ = kill_process(getpid(), Signal::URG); }
+        _ = interrupt.wait() => signal_interruption(),
     }
     result.await
+}
+
+/// Only a signal reaches a thread that waits in a system call. This one is harmless.
+fn signal_interruption() {
+    let _ = kill_process(getpid(), Signal::URG);
 }
 
 fn death_hook(process: &'static Process) -> (DeathHook, mpsc::Receiver<Death>) {
@@ -331,6 +354,16 @@ impl Attempt {
 
     fn release(&self) -> PyResult<()> {
         self.finish(Err(Failure::release("the task has released its message")))
+    }
+
+    /// Sends this process the signal of an interruption after `time`, unless the attempt has ended.
+    fn signal_after(&self, time: Seconds) {
+        let interrupt = self.attempt.interrupt().clone();
+        self.result.process().runtime.spawn(async move {
+            if timeout(time.0, interrupt.closed()).await.is_err() {
+                signal_interruption();
+            }
+        });
     }
 
     /// Waits until the attempt has left its slot.

@@ -14,7 +14,7 @@ import servers
 from althing import aio
 from blocking import Blocking, stop_loops
 
-pytest_plugins = ["althing.testing", "costs", "tiers"]
+pytest_plugins = ["althing.testing", "applications", "costs", "tiers"]
 
 # A shell's background job ignores SIGINT, and so would the processes that the tests interrupt.
 signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -1,4 +1,4 @@
-"""Workers of whole applications: with hooks, Sentry, OpenTelemetry and Django's tasks."""
+"""Workers of whole applications: with hooks, Sentry and OpenTelemetry."""
 
 import gzip
 import json
@@ -6,7 +6,7 @@ import os
 import signal
 import subprocess
 import sys
-from contextlib import AbstractContextManager, closing, suppress
+from contextlib import closing, suppress
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -16,41 +16,10 @@ from typing import Any
 import pytest
 
 import servers
+from applications import START, notes, run, save, worker
 from support import TIMEOUT, eventually, free_port, in_thread, running
 
-START = """
-import asyncio, logging
-from althing.tasks import *
-tasks = Tasks("app", attempts=2, backoff=(0.01, 0.01))
-def note(*words):
-    with open("notes", "a") as file:
-        file.write(" ".join(map(str, words)) + "\\n")
-"""
-
-
-@pytest.fixture(autouse=True)
-def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("ALTHING_ENGINE", "sqlite:tasks.db")
-    Path("notes").touch()
-
-
-def save(path: str, source: str, start: str = START) -> None:
-    Path(path).parent.mkdir(parents=True, exist_ok=True)
-    Path(path).write_text(start + dedent(source))
-
-
-def run(source: str) -> None:
-    subprocess.run([sys.executable, "-c", dedent(source)], check=True, timeout=TIMEOUT)
-
-
-def worker(line: str, **options: Any) -> AbstractContextManager[subprocess.Popen[str]]:
-    return running([sys.executable, "-m", "althing.worker", "-j1", *line.split()], **options)
-
-
-def notes(count: int) -> list[str]:
-    eventually(lambda: Path("notes").read_text().count("\n") >= count)
-    return Path("notes").read_text().splitlines()
+pytestmark = pytest.mark.usefixtures("project")
 
 
 def test_hooks_surround_each_kind_of_task_and_swallow_nothing() -> None:
@@ -99,6 +68,177 @@ def test_hooks_surround_each_kind_of_task_and_swallow_nothing() -> None:
     expected = "start,app.plain False,app.plain True,async,app.later,async,app.hidden,end"
     assert notes(8) == expected.split(",")
     assert [log.count(it) for it in ["its own line", "starts attempt", "has returned"]] == [2, 4, 2]
+
+
+def test_a_hook_sees_the_id_and_the_arguments_of_every_send() -> None:
+    source = """
+        import os
+        @around_send
+        def record(outgoing):
+            if outgoing.is_scheduled and not os.path.exists("refused"):
+                open("refused", "w").close()
+                raise OSError("the first tick fails")
+            outgoing.headers["seen"] = f"{outgoing.id} {outgoing.args} {outgoing.kwargs}"
+            yield
+        @tasks.task
+        def work(*args, **kwargs):
+            attempt = current()
+            is_same = attempt.message.headers["seen"] == f"{attempt.id} {[*args]} {kwargs}"
+            note(is_same, *args)
+            if args == (7,):
+                attempt.reject("it has a callback")
+        if os.path.exists("ticking"):
+            tasks.task(name="tick", cron="* * * * * *")(lambda: work("tick"))
+    """
+    script = """
+        from app import *
+        work.send(1, to="ann")
+        asyncio.run(work.submit_async(2))
+        tasks.queue.put_all([work.message(3)])
+        members = [chain(work.call(4), work.call(5)), work.call(6)]
+        chain(group(members), work.call(7)).submit(on_failure=work.call(8))
+    """
+    save("app.py", source)
+    run(script)
+    with worker("app"):
+        assert sorted(notes(8)) == [f"True {number}" for number in range(1, 9)]
+
+    save("app.py", source.replace('work("tick")', 'note(current().message.headers["seen"])'))
+    Path("ticking").touch()
+    with worker("app"):
+        assert notes(9)[8].startswith("app.tick@")
+    assert Path("refused").exists()
+
+
+def test_a_library_declares_tasks_for_the_queue_of_its_application() -> None:
+    source = """
+        from althing.tasks import current, shared_task
+        @shared_task(keep_result=60)
+        def where():
+            return current().queue, current().is_last
+    """
+    script = """
+        import althing, library, pytest
+        with pytest.raises(althing.InvalidInput, match="shared=True"):
+            library.where.send()
+        import app
+        assert library.where.submit().result(60) == ("app", True)
+        with pytest.raises(althing.InvalidInput, match="only once"):
+            app.Tasks("other", shared=True)
+    """
+    save("library.py", source, "")
+    save("app.py", "", START.replace("attempts=2", "attempts=1, shared=True"))
+    with worker("library app"):
+        run(script)
+
+
+@pytest.mark.parametrize("options", ["", "--threads 2"])
+def test_a_task_may_catch_its_soft_time_limit(options: str) -> None:
+    source = """
+        import time
+        limited = tasks.task(soft_time_limit=0.2, keep_result=60, retry_on=())
+        @limited
+        def plain(caught):
+            try:
+                while True:
+                    time.sleep(0.05)
+            except SoftTimeLimitExceeded if caught else ():
+                time.sleep(0.5)
+                return current().attempt
+        @limited
+        async def later(caught):
+            try:
+                await asyncio.wait_for(asyncio.sleep(600), 600)
+            except SoftTimeLimitExceeded if caught else ():
+                await asyncio.sleep(0.5)
+                return current().attempt
+    """
+    script = """
+        import althing, pytest
+        from app import *
+        for task in plain, later:
+            assert task.submit(True).result(60) == 1
+            with pytest.raises(althing.TaskFailed, match="soft time limit"):
+                task.submit(False).result(60)
+        with pytest.raises(althing.InvalidInput, match="below `time_limit`"):
+            tasks.task(soft_time_limit=5, time_limit=5)
+    """
+    save("app.py", source)
+    with worker(f"app {options}"):
+        run(script)
+
+
+WAITING = """
+    import time
+    @tasks.task(keep_result=60)
+    def child(seconds):
+        time.sleep(seconds)
+        return "done"
+    @tasks.task(keep_result=60, retry_on=())
+    def parent(seconds):
+        return child.submit(seconds).result()
+"""
+
+
+def test_a_task_fails_only_if_it_waits_for_its_subtask_in_vain() -> None:
+    save("app.py", WAITING)
+    save("roomy.py", WAITING, START.replace('"app"', '"roomy"'))
+    script = """
+        import althing, app, pytest, roomy
+        slow = roomy.parent.submit(16)
+        with pytest.raises(althing.TaskFailed, match="Deadlock: .* each worker of its queue"):
+            app.parent.submit(0).result(60)
+        assert slow.result(60) == "done"
+    """
+    with worker("app"), worker("roomy"), worker("roomy"):
+        run(script)
+
+
+def test_an_eager_task_can_cancel_its_subtask_but_not_wait_for_it() -> None:
+    source = """
+        import pytest
+        tasks.eager = True
+        @tasks.task
+        def plain(): note("runs")
+        recorded = tasks.task(name="recorded", keep_result=60)(lambda: note("runs"))
+        @tasks.task
+        def regret():
+            sent = [plain.submit(), recorded.submit()]
+            note(*(it.cancel() for it in sent), sent[1].status().state)
+        with pytest.raises(Deadlock, match="without a worker"):
+            parent.send(0)
+        regret.send()
+        note(child.submit(0).cancel(), child.submitted("none").cancel(), tasks.queue.cancel("none"))
+    """
+    save("app.py", dedent(WAITING) + dedent(source))
+    run("import app")
+    assert notes(2) == ["True True cancelled", "False False False"]
+
+
+def test_a_preloaded_worker_imports_its_application_once_for_each_slot() -> None:
+    source = """
+        import os, numpy.random
+        note("import")
+        @around_process
+        async def pool():
+            global loop
+            loop = asyncio.get_running_loop()
+            yield
+            note("closed")
+        @tasks.task
+        async def work():
+            assert loop is asyncio.get_running_loop()
+            note("task", os.getpid(), numpy.random.random())
+    """
+    save("app.py", source)
+    run("import app; [app.work.send() for _ in range(3)]")
+    with worker("app --max-tasks 1 --preload") as process:
+        notes(9)
+        process.terminate()
+        assert process.wait(TIMEOUT) == 0
+    assert notes(9).count("import") == 3
+    _, processes, numbers = zip(*(it.split() for it in notes(9) if "task" in it), strict=True)
+    assert len(set(processes)) == len(set(numbers)) == 3
 
 
 def test_each_dead_task_is_one_event_of_sentry_in_the_trace_of_its_request() -> None:
@@ -217,72 +357,6 @@ def test_a_worker_waits_for_its_engine(monkeypatch: pytest.MonkeyPatch) -> None:
             assert notes(1)[0] == "tick"
             process.terminate()
             assert process.wait(TIMEOUT) == 0
-
-
-def test_a_project_for_djangos_tasks_changes_only_its_settings(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    settings = """
-        INSTALLED_APPS = ["shop"]
-        TASKS = {"default": {"BACKEND": "althing.django.Backend", "QUEUES": ["default", "mail"]}}
-    """
-    source = """
-        try:
-            from django.tasks import task
-        except ImportError:
-            from django_tasks import task
-        @task(priority=2, queue_name="mail", takes_context=True)
-        def mail(context, to):
-            return context.attempt, to
-        @task
-        async def fail():
-            raise KeyError
-    """
-    script = """
-        import althing, datetime, django, time
-        django.setup()
-        from shop.tasks import *
-        later = datetime.datetime.now(datetime.UTC) + datetime.timedelta(1)
-        waiting = mail.using(run_after=later).enqueue("bob")
-        results = [waiting, mail.enqueue(to="ann"), fail.enqueue()]
-        for result in results[1:]:
-            while not result.is_finished:
-                time.sleep(0.02)
-                result.refresh()
-        results[0].refresh()
-        assert [it.status for it in results] == ["READY", "SUCCESSFUL", "FAILED"]
-        assert mail.get_result(results[1].id).return_value == [1, "ann"]
-        assert [it.exception_class for it in results[2].errors] == [KeyError]
-        althing.connect().queue("mail.high").cancel(waiting.id)
-        waiting.refresh()
-        assert [it.exception_class for it in waiting.errors] == [althing.TaskFailed]
-    """
-    save("settings.py", settings, "")
-    save("shop/tasks.py", source, "")
-    monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "settings")
-    with worker(""):
-        run(script)
-
-
-def test_eager_async_code_stays_in_the_transaction_of_a_django_test() -> None:
-    source = """
-        from asgiref.sync import async_to_sync, sync_to_async
-        from django.conf import settings
-        from django.db import connection, transaction
-        database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}
-        settings.configure(DATABASES={"default": database})
-        tasks.eager = True
-        @tasks.task
-        def plain(): note(connection.in_atomic_block)
-        @tasks.task
-        async def later(): await sync_to_async(plain)()
-        with transaction.atomic():
-            async_to_sync(plain.send_async)()
-            later.send()
-    """
-    save("app.py", source)
-    run("import app")
-    assert notes(2) == ["True", "True"]
 
 
 def test_a_worker_has_probes_metrics_and_a_json_log_and_doctor_names_its_faults() -> None:

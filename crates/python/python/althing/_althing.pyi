@@ -27,6 +27,8 @@ from .tasks._flows import Options, Stage
 from .tasks._results import State
 
 __all__ = [
+    "FRAMEWORK_TASK",
+    "UNKNOWN_TASK_REASON",
     "VERSION",
     "Attempt",
     "Call",
@@ -54,12 +56,14 @@ __all__ = [
     "Ring",
     "Sagas",
     "Share",
+    "Stall",
     "Statements",
     "Status",
     "StopCount",
     "Stream",
     "Submission",
     "Task",
+    "Tick",
     "Tracker",
     "Worker",
     "add_extras",
@@ -81,6 +85,8 @@ __all__ = [
 _T_co = TypeVar("_T_co", covariant=True)
 _T = TypeVar("_T")
 
+FRAMEWORK_TASK: Final[str]
+UNKNOWN_TASK_REASON: Final[str]
 VERSION: Final[str]
 
 def exported_url(engine: str | None) -> str: ...
@@ -223,6 +229,7 @@ class Worker:
         grace: float | None,
     ) -> tuple[Worker, Call[object]]: ...
     def next(self, done: Attempt | None) -> Call[Attempt | None]: ...
+    def stall(self, queues: set[str]) -> Stall: ...
     def next_death(self) -> Call[Death | None]: ...
     def stop(self) -> None: ...
     def interrupt(self) -> None: ...
@@ -276,6 +283,7 @@ class Attempt:
     def postpone(self, delay: Duration, reason: str) -> None: ...
     def pause_queue(self, delay: Duration, reason: str) -> None: ...
     def release(self) -> None: ...
+    def signal_after(self, time: Duration) -> None: ...
     def closed(self) -> Call[object]: ...
 
 _ErrorFields: TypeAlias = tuple[str, str | None, str | None]
@@ -297,6 +305,8 @@ class Tracker:
     def check_transaction(
         connection: Connection, queue: str, message: Message
     ) -> Call[tuple[bool, str | None] | None]: ...
+    @staticmethod
+    def of_local(connection: Connection, queue: str, message: Message) -> Call[Tracker]: ...
     @staticmethod
     def of_sent(
         connection: Connection, queue: str, message: Message, is_new: bool
@@ -337,6 +347,8 @@ class PreparedFlow:
     def prepare(
         connection: Connection, stages: list[Stage], options: Options
     ) -> Call[PreparedFlow]: ...
+    @staticmethod
+    def message_ids(stages: list[Stage], token: str) -> list[str]: ...
     @property
     def parcels(self) -> list[tuple[str, Message]]: ...
     @property
@@ -371,7 +383,21 @@ class Feeder:
     def start(
         connection: Connection, queue: str, schedules: Sequence[tuple[str, str, str, bool, Message]]
     ) -> tuple[Feeder, Call[object]]: ...
+    def next_tick(self) -> Call[Tick | None]: ...
     def stop(self) -> None: ...
+
+@final
+class Tick:
+    @property
+    def schedule(self) -> str: ...
+    @property
+    def id(self) -> str: ...
+    def send(self, headers: dict[str, str]) -> Call[bool]: ...
+    def fail(self, reason: str) -> None: ...
+
+@final
+class Stall:
+    def is_deadlock(self, connection: Connection) -> Call[bool]: ...
 
 @final
 class StopCount:

@@ -116,6 +116,11 @@ impl<'a> Envelope<'a> {
         }
     }
 
+    /// Returns whether a framework has sent it, which finds its function by its name.
+    pub(super) fn is_of_framework(&self) -> bool {
+        self.record.as_ref().is_some_and(|ticket| ticket.details.is_some())
+    }
+
     pub(super) fn parse(body: &'a [u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(body)
     }

@@ -17,6 +17,7 @@ mod outbox;
 mod record;
 mod registry;
 mod sequel;
+mod stall;
 pub(crate) mod step;
 mod stored;
 mod tracking;
@@ -52,6 +53,8 @@ pub mod binding {
     pub use super::envelope::Extras;
     pub use super::flow::{Parcel, PreparedFlow};
     pub use super::followed::{Followed, Start, Try};
+    pub use super::registry::{FRAMEWORK_TASK, UNKNOWN_TASK_REASON};
+    pub use super::stall::Stall;
     pub use super::tracking::{Handover, Tracker, cancel_message};
     pub use super::value::Value;
 }

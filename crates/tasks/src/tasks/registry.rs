@@ -18,8 +18,10 @@ use super::followed::Followed;
 use super::format::UndecodedTask;
 use super::step::TICKET_HEADER;
 
+/// The name of the handler for each task of a framework that has none under its own name.
+pub const FRAMEWORK_TASK: &str = "*";
 /// The start of the reason for which a worker leaves a task to others.
-pub(super) const UNKNOWN_TASK_REASON: &str = "the worker has no task";
+pub const UNKNOWN_TASK_REASON: &str = "the worker has no task";
 /// The shortest and the longest time after which an unknown task returns.
 const UNKNOWN_TASK_DELAYS: (Duration, Duration) =
     (Duration::from_secs(5), Duration::from_secs(300));
@@ -95,11 +97,10 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
         // A crash would cost a task that is claimed ahead its only attempt.
         let builder = if attempts.contains(&1) { builder.prefetch(1) } else { builder };
         let consumer = builder.attempts(most).start().await?;
+        let has_framework = self.tasks.contains_key(FRAMEWORK_TASK);
         consumer.set_known_tasks(KnownTasks {
             names: self.tasks.keys().cloned().collect(),
-            name_in: |body| {
-                Some(serde_json::from_slice::<UndecodedTask<'_>>(body).ok()?.name().into())
-            },
+            name_in: if has_framework { framework_or_name_in } else { name_in },
             records_expiry: Followed::is_followed,
         });
         Ok(consumer)
@@ -162,14 +163,19 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
         let version = envelope.version();
         let has_expired = is_followed && delivery.message().has_expired();
 
-        let known = self.tasks.get_key_value(envelope.name());
+        let own = self.tasks.get_key_value(envelope.name());
+        let known = own.map(|(name, task)| (name.clone(), task)).or_else(|| {
+            let task = self.tasks.get(FRAMEWORK_TASK).filter(|_| envelope.is_of_framework())?;
+            Some((bounded_name(envelope.name()), task))
+        });
+        let is_known = known.is_some();
         let Some((name, task)) = known.filter(|(_, task)| task.version >= version) else {
             let name = bounded_name(envelope.name());
             if envelope.start.is_some() || has_expired {
                 let obstacle = has_expired.then_some(Obstacle::Expired);
                 return Ok((None, Admission { task: name, is_followed, obstacle }));
             }
-            let lack = known.map(|_| format!(" in version {version}"));
+            let lack = is_known.then(|| format!(" in version {version}"));
             return Err(self.postpone_unknown(delivery, name, lack));
         };
 
@@ -186,7 +192,7 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
         } else {
             delivery.is_exhausted().then_some(Obstacle::Exhausted)
         };
-        Ok((Some(task.value.clone()), Admission { task: name.clone(), is_followed, obstacle }))
+        Ok((Some(task.value.clone()), Admission { task: name, is_followed, obstacle }))
     }
 
     /// A newer worker may know a part of a task that this one does not.
@@ -233,6 +239,15 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
 
 fn start<T>(handler: &impl Fn(T, Attempt) -> Work, task: Option<T>, attempt: Attempt) -> Work {
     handler(task.expect("only a delivery that starts no handler lacks one"), attempt)
+}
+
+fn name_in(body: &[u8]) -> Option<Arc<str>> {
+    Some(serde_json::from_slice::<UndecodedTask<'_>>(body).ok()?.name().into())
+}
+
+fn framework_or_name_in(body: &[u8]) -> Option<Arc<str>> {
+    let is_of_framework = Envelope::parse(body).is_ok_and(|task| task.is_of_framework());
+    if is_of_framework { Some(FRAMEWORK_TASK.into()) } else { name_in(body) }
 }
 
 fn bounded_name(name: &str) -> Arc<str> {

@@ -22,6 +22,8 @@ use std::time::{Duration, SystemTime};
 use althing_client::{Acquire, Client};
 use althing_engine_api::engine::Token;
 use althing_engine_api::{Error, ErrorKind};
+#[doc(hidden)]
+pub use running::SendHook;
 
 pub use self::cron::Cron;
 pub use self::operating::{delete, pause, resume, trigger};
@@ -200,11 +202,23 @@ impl Schedule {
         queue: Queue,
         message: impl Fn(Tick) -> Message,
     ) -> Result<(), Error> {
+        self.send_with_hook(worker, queue, message, None).await
+    }
+
+    /// Like [`Self::send_on`], and passes each message through `hook`.
+    #[doc(hidden)]
+    pub async fn send_with_hook(
+        self,
+        worker: Worker,
+        queue: Queue,
+        message: impl Fn(Tick) -> Message,
+        hook: Option<SendHook>,
+    ) -> Result<(), Error> {
         queue.guarantees().await?;
 
         let act = |_, turn: DueTick| {
             let message = message(turn.tick);
-            let sending = self.send_tick(turn, &queue, message);
+            let sending = self.send_tick(turn, &queue, message, hook.as_ref());
             async {
                 tokio::select! {
                     sent = sending => sent,

@@ -8,8 +8,9 @@ use althing_engine_api::support::planted::{Bug, planted};
 use althing_engine_api::{Error, clock};
 use althing_macros::compile_once;
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, try_unfold};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::peers::Peers;
@@ -25,6 +26,14 @@ use crate::work::{AttemptEnd, AttemptLimits, Ending, Failure, Interrupt, SourceR
 /// A tick that has lost its lock is interrupted this long before the next tick. Half of the time is
 /// for its cleanup, and half for the clocks of other machines.
 const OVERLAP_MARGIN: Duration = Duration::from_secs(6);
+
+/// Returns the message of a tick as it is to be sent, or why the tick fails. Its receiver learns
+/// that the message is stored.
+pub type SendHook = Arc<
+    dyn Fn(Message, oneshot::Receiver<()>) -> BoxFuture<'static, Result<Message, String>>
+        + Send
+        + Sync,
+>;
 
 impl Schedule {
     /// Passes each turn to `act`. With a `destination`, a turn waits until the message of the
@@ -91,6 +100,7 @@ impl Schedule {
         mut turn: DueTick,
         queue: &Queue,
         message: Message,
+        hook: Option<&SendHook>,
     ) -> Result<(), Error> {
         let due = self.cron.format(turn.tick.time);
         // An extra tick can share its second with another tick, and is no duplicate of that.
@@ -99,16 +109,24 @@ impl Schedule {
         let id =
             if planted(Bug::SendsTickUnderOwnId) { format!("{id}{}", turn.tick.token) } else { id };
 
+        let message = message.id(&id).header("tick", &due);
+        let (stored, news) = oneshot::channel();
+        let hooked = match hook {
+            Some(hook) => turn.guard.run(hook(message, news)).await,
+            None => Ok(Ok(message)),
+        };
+        let message = match hooked {
+            Ok(Ok(message)) => message,
+            Ok(Err(reason)) => return self.fail_unsent_tick(turn, reason).await,
+            // The next holder of the lock sends it.
+            Err(_) => return Ok(()),
+        };
+
         // A message with a delay is meant to wait, so the next tick does not wait for it.
         turn.record.message = message.delay.is_zero().then(|| id.clone());
         let (_, name) = queue.open().await?;
-        turn.record.sent[0] = Some(Sent {
-            queue: name.queue().to_owned(),
-            group: name.group().to_owned(),
-            id: id.clone(),
-        });
-
-        let message = message.id(id).header("tick", &due);
+        turn.record.sent[0] =
+            Some(Sent { queue: name.queue().to_owned(), group: name.group().to_owned(), id });
         check_message(queue.guarantees().await?, &message)?;
 
         // If the lock is lost meanwhile, its next holder sends the message.
@@ -116,11 +134,19 @@ impl Schedule {
             turn.guard.run(retry_transient_or_full(|| queue.send(message.clone()))).await
         {
             sent?;
+            let _ = stored.send(());
             logging::info!(schedule = self.name, tick = due, "a tick is sent");
             turn.record.outcome = Some(Ok(()));
             turn.record.store_if_unchanged(&self.client, &self.key()).await?;
         }
 
+        turn.release_lock().await;
+        Ok(())
+    }
+
+    async fn fail_unsent_tick(&self, mut turn: DueTick, reason: String) -> Result<(), Error> {
+        turn.record.outcome = Some(Err(storable_reason(&Failure::reject(reason))));
+        turn.record.store_if_unchanged(&self.client, &self.key()).await?;
         turn.release_lock().await;
         Ok(())
     }

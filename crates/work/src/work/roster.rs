@@ -150,6 +150,13 @@ pub async fn list(althing: &impl AsClient) -> Result<Vec<Entry>, Error> {
     Ok(entries)
 }
 
+/// Returns the [name](Entry::name) under which a worker of this process is listed.
+#[doc(hidden)]
+pub fn name_of(worker: &Worker) -> String {
+    Entry { machine: worker.machine.to_string(), pid: std::process::id(), ..Entry::default() }
+        .name()
+}
+
 /// Asks a [listed](list) worker to stop after its running attempts.
 ///
 /// # Errors

@@ -12,8 +12,8 @@ from .._base import LazySession
 from .._database import Build, execute, execute_async
 from .._url import DatabaseUrl
 from ..aio import _loop
-from ..records import Duration
-from ..tasks._transport import enter_hooks, insertion
+from ..records import Duration, Message
+from ..tasks._transport import Parcel, enter_hooks, insertion
 from ._step import Step, seconds
 
 
@@ -63,7 +63,7 @@ class Sagas:
             transaction: A connection for `althing.outbox`. The saga starts only if its open
                 transaction commits.
         """
-        with _plan(steps, headers, undo_after) as plan:
+        with _plan(id, steps, headers, undo_after) as plan:
             if transaction is None:
                 self._native.start(self._connection(), id, plan).wait()
             else:
@@ -79,7 +79,7 @@ class Sagas:
         transaction: object = None,
     ) -> None:
         """Like `start`, for asyncio."""
-        with _plan(steps, headers, undo_after) as plan:
+        with _plan(id, steps, headers, undo_after) as plan:
             if transaction is None:
                 await _loop.wait(self._native.start(self._connection(), id, plan))
             else:
@@ -127,15 +127,15 @@ class Sagas:
 
 @contextmanager
 def _plan(
-    steps: Iterable[Step], headers: Mapping[str, str] | None, undo_after: Duration | None
+    id: str, steps: Iterable[Step], headers: Mapping[str, str] | None, undo_after: Duration | None
 ) -> Iterator[str]:
     """Yields the JSON within the hooks of a send, which add the trace."""
     own = {name.lower(): value for name, value in (headers or {}).items()}
     with ExitStack() as hooks:
-        added = enter_hooks(hooks, "saga", "sagas")
+        added = enter_hooks(hooks, Parcel("saga", "sagas", Message(b"", id), ((), {}))).headers
         plan = {
             "steps": [step._fields(index) for index, step in enumerate(steps)],
-            "headers": added | own,
+            "headers": {**added, **own},
             "timeout_seconds": None if undo_after is None else math.ceil(seconds(undo_after)),
         }
         yield _exact_json.encode(plan)

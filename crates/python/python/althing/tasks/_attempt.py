@@ -15,6 +15,7 @@ from ..records import Duration
 if TYPE_CHECKING:
     from ._declaring import Task
     from ._local import LocalAttempt
+    from ._stalls import Stalls
 
 log = logging.getLogger("althing.tasks")
 running: ContextVar["Attempt"] = ContextVar("althing.tasks.current")
@@ -41,12 +42,23 @@ class Refused(Exception):
     """Refuses a step with this reason, so that its saga is undone. Any other task is dead."""
 
 
+class SoftTimeLimitExceeded(Exception):
+    """Reaches a task once at its `soft_time_limit`. The task may catch it, and return."""
+
+    # Another thread can throw only a class.
+    def __init__(self, reason: str = "the attempt exceeded its soft time limit") -> None:
+        super().__init__(reason)
+
+
 class Interrupted(BaseException):
     """Ends a task whose lease is lost, or whose worker stops. `except Exception` lets it pass."""
 
 
 class Attempt(DeliveryBase):
     """What `althing.tasks.current` returns. A task that chooses its outcome here returns next."""
+
+    _stalls: "Stalls | None" = None
+    """Set by a worker."""
 
     def __init__(
         self,
@@ -60,7 +72,8 @@ class Attempt(DeliveryBase):
         self.message = native.message
         self.body = self.message.body
         call = json.loads(self.body.decode())
-        self._task = tasks[call.get("name", call["task"])]
+        self.task: str = call.get("name", call["task"])
+        self._task = tasks.get(self.task) or tasks[_althing.FRAMEWORK_TASK]
         self._operation = self.message.headers.get("althing-operation")
         """Only a step of a saga has one."""
         if self._operation:
@@ -68,7 +81,6 @@ class Attempt(DeliveryBase):
         self._decoded: dict[str, Any] | None = None if _codec.TYPES in call else call
         self.attempt = native.number
         self.token = native.token
-        self.task = self._task.name
         self.queue = queue.name
         self.id = self.message.id or ""
         self.is_last = native.is_last

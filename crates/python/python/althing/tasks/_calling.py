@@ -3,7 +3,7 @@
 import inspect
 import time
 import traceback
-from collections.abc import Coroutine, Mapping
+from collections.abc import Awaitable, Coroutine, Mapping
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, nullcontext
 from contextvars import Context, copy_context
 from typing import TYPE_CHECKING, Any
@@ -66,6 +66,10 @@ class Invocation:
         """Surrounds the function of an `async def`."""
         return nullcontext()
 
+    def with_soft_limit(self, body: Coroutine[Any, Any, object]) -> Awaitable[object]:
+        """Wraps the call of an `async def`."""
+        return body
+
     def report(self, leaves_success: bool = False) -> None:
         """Logs the outcome. Reports it, unless the task has chosen one or the caller does that."""
         attempt = self.attempt
@@ -114,7 +118,7 @@ class Invocation:
                 await _hooks.async_attempts.enter_async(stack, attempt)
                 try:
                     with self.cancellable():
-                        attempt.result = await body
+                        attempt.result = await self.with_soft_limit(body)
                 except BaseException:
                     self._failure_context = copy_context()
                     raise

@@ -2,10 +2,10 @@
 
 import inspect
 import os
+import sys
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from functools import update_wrapper
-from typing import Any, Generic, ParamSpec, TypedDict, TypeVar, Unpack, overload
+from typing import Any, ClassVar, Generic, ParamSpec, TypeVar, Unpack, overload
 
 from .. import _althing
 from .._base import Consuming, LazySession
@@ -14,14 +14,14 @@ from .._names import module_of
 from .._queue import Queue
 from .._url import DatabaseUrl
 from ..errors import InvalidInput
-from ..records import Duration, Message, Policy
+from ..records import Duration, Message
 from . import Sender
-from ._local import declared, run_all
-from ._results import Submitted, seconds
+from ._local import declared, run_all, withdraw
+from ._results import Submitted
+from ._rules import Exceptions, Rules, Settings, check_queue
 
 P = ParamSpec("P")
 T = TypeVar("T")
-Exceptions = type[BaseException] | tuple[type[BaseException], ...]
 
 
 class Tasks:
@@ -37,11 +37,13 @@ class Tasks:
         retention: How long the ID of a done task drops duplicates, by default one day. With 0,
             the ID is free again when its task is done.
         other_queues: Further queues, which `Task.options` can choose.
+        shared: Whether it also has the tasks that libraries declare with `shared_task`.
     """
 
     eager = False
     """Whether a send runs its task at once, in this process. Set it on one object or the class."""
     _test_url: str | None = None
+    _owner_of_shared: "ClassVar[Tasks | None]" = None
 
     def __init__(
         self,
@@ -54,25 +56,26 @@ class Tasks:
         lease: Duration = 30,
         retention: Duration | None = None,
         other_queues: Sequence[str] = (),
+        shared: bool = False,
     ) -> None:
         self.name = queue
         self._url = url
         self._settings = Consuming(lease, attempts, backoff, True, time_limit, None, retention)
         self._other_queues = [other_queues] if isinstance(other_queues, str) else [*other_queues]
         for name in self.queues:
-            self._check(name, time_limit, backoff)
+            check_queue(name, self._settings)
         self._by_name: dict[str, Task[..., Any]] = {}
         self._session = LazySession()
         self._queues: dict[str, Queue] = {}
         declared[self] = None
+        if shared:
+            self._adopt_shared()
 
     @overload
     def task(self, function: Callable[P, T], /) -> "Task[P, T]": ...
 
     @overload
-    def task(
-        self, /, **settings: "Unpack[_Settings]"
-    ) -> "Callable[[Callable[P, T]], Task[P, T]]": ...
+    def task(self, /, **settings: Unpack[Settings]) -> "Callable[[Callable[P, T]], Task[P, T]]": ...
 
     def task(
         self,
@@ -82,6 +85,7 @@ class Tasks:
         name: str | None = None,
         attempts: int | None = None,
         time_limit: Duration | None = None,
+        soft_time_limit: Duration | None = None,
         backoff: tuple[Duration, Duration] | None = None,
         retry_on: Exceptions = BaseException,
         expires: Duration | None = None,
@@ -99,6 +103,7 @@ class Tasks:
             name: What workers know it by. The default is `MODULE.FUNCTION`.
             attempts: See `Tasks`.
             time_limit: See `Tasks`.
+            soft_time_limit: When it gets `SoftTimeLimitExceeded`, which it may catch.
             backoff: See `Tasks`.
             retry_on: The exceptions after which it runs again. Any other makes it dead at once.
             expires: The time from sending after which no attempt starts.
@@ -110,34 +115,31 @@ class Tasks:
             zone: The time zone of `cron`.
             overlap: Whether every tick is sent, also while the one before it is unfinished.
         """
-        attempts = self._settings.attempts if attempts is None else attempts
-        if attempts < 1:
-            raise InvalidInput("a task needs at least one attempt")
-        if not 1 <= version < 2**32:
-            raise InvalidInput("the version of a task is a number from 1")
-        # This refuses a list, and anything else that `except` does not take.
-        issubclass(type(None), retry_on)
-        self._check(queue or self.name, time_limit, backoff)
-        if queue is not None:
-            self._other_queues.append(queue)
-        schedule = None if cron is None else (cron, zone, overlap)
-        policy = Policy(attempts, backoff, time_limit)
-        rules = _Rules(policy, retry_on, queue, expires, seconds(keep_result), version, schedule)
+        settings = Settings(
+            attempts=attempts,
+            time_limit=time_limit,
+            soft_time_limit=soft_time_limit,
+            backoff=backoff,
+            retry_on=retry_on,
+            expires=expires,
+            queue=queue,
+            keep_result=keep_result,
+            version=version,
+            cron=cron,
+            zone=zone,
+            overlap=overlap,
+        )
+        rules = Rules.of(settings)
+        self._admit(rules)
 
         def register(function: Callable[P, T]) -> Task[P, T]:
-            task = Task(self, function, name or _name(function), rules)
-            known = self._by_name.get(task.name)
-            # A module can be imported twice, as a script and by its name.
-            if known and _place(known._function) != _place(function):
-                raise InvalidInput(f"two tasks have the name `{task.name}` (pass `name=` to one)")
-            self._by_name[task.name] = task
-            return task
+            return self._add(Task(self, function, name or _name(function), rules))
 
         return register if function is None else register(function)
 
     def flow(self, id: str) -> Submitted:
         """Follows the latest flow that was submitted with this ID, also in another process."""
-        return Submitted._of(self, _althing.Tracker.of_flow(id), keeps_result=True)
+        return Submitted._of(self, _althing.Tracker.of_flow(id), True, self.queues)
 
     @property
     def queue(self) -> Queue:
@@ -155,6 +157,9 @@ class Tasks:
         queue = self._queues.get(name)
         if queue is None or queue._session is not session:
             queue = self._queues[name] = Queue(session, name, "default", self._settings)
+            if self.eager:
+                # No send creates it, and `cancel` needs it.
+                queue.create()
         return queue
 
     @property
@@ -164,53 +169,80 @@ class Tasks:
     def _run_eagerly(self, parcels: Sequence[tuple[str, Message]]) -> None:
         run_all(self, parcels)
 
-    def _check(
-        self, queue: str, time_limit: Duration | None, backoff: tuple[Duration, Duration] | None
-    ) -> None:
-        """Refuses an invalid name or setting at the import, and not at the first send."""
-        backoff = self._settings.backoff if backoff is None else backoff
-        settings = self._settings._replace(time_limit=time_limit, backoff=backoff)
-        _althing.Queue(_althing.Connection("mem:"), queue, "default", settings)
+    def _withdraw_eager(self, id: str) -> bool:
+        return self.eager and withdraw(id)
+
+    @property
+    def _is_local(self) -> bool:
+        """Whether its tasks run in their sender."""
+        return self.eager or self._test_url is not None
+
+    def _admit(self, rules: Rules) -> None:
+        rules.check_within(self.name, self._settings)
+        if rules.queue is not None:
+            self._other_queues.append(rules.queue)
+
+    def _add(self, task: "Task[P, T]") -> "Task[P, T]":
+        known = self._by_name.get(task.name)
+        # A module can be imported twice, as a script and by its name.
+        if known and _place(known._function) != _place(task._function):
+            raise InvalidInput(f"two tasks have the name `{task.name}` (pass `name=` to one)")
+        self._by_name[task.name] = task
+        task._owner = self
+        return task
+
+    def _adopt_shared(self) -> None:
+        earlier = Tasks._owner_of_shared
+        if earlier and earlier.name != self.name:
+            hint = "write `shared=True` only once"
+            raise InvalidInput(f"the queue `{earlier.name}` has the shared tasks already ({hint})")
+
+        Tasks._owner_of_shared = self
+        for task in _shared:
+            self._admit(task._rules)
+            self._add(task)
 
 
-class _Settings(TypedDict, total=False):
-    name: str | None
-    attempts: int | None
-    time_limit: Duration | None
-    backoff: tuple[Duration, Duration] | None
-    retry_on: Exceptions
-    expires: Duration | None
-    queue: str | None
-    keep_result: Duration | None
-    version: int
-    cron: str | None
-    zone: str
-    overlap: bool
+@overload
+def shared_task(function: Callable[P, T], /) -> "Task[P, T]": ...
 
 
-@dataclass(frozen=True)
-class _Rules:
-    policy: Policy
-    retry_on: Exceptions
-    queue: str | None
-    expires: Duration | None
-    keep_result: float | None
-    version: int
-    schedule: tuple[str, str, bool] | None
+@overload
+def shared_task(**settings: Unpack[Settings]) -> "Callable[[Callable[P, T]], Task[P, T]]": ...
 
 
-class Task(Sender[P], Generic[P, T]):
+def shared_task(function: Callable[..., Any] | None = None, /, **settings: Unpack[Settings]) -> Any:
+    """Like `Tasks.task`, for a library. The task belongs to the `Tasks` with `shared=True`."""
+    rules = Rules.of(settings)
+
+    def register(function: Callable[P, T]) -> Task[P, T]:
+        task = Task(None, function, settings.get("name") or _name(function), rules)
+        if owner := Tasks._owner_of_shared:
+            owner._admit(rules)
+            owner._add(task)
+        _shared.append(task)
+        return task
+
+    return register if function is None else register(function)
+
+
+_shared: "list[Task[..., Any]]" = []
+
+
+class Task(Sender[P, T], Generic[P, T]):
     """A function that workers run. Calling it runs it here, as before."""
 
-    def __init__(self, tasks: Tasks, function: Callable[P, T], name: str, rules: _Rules) -> None:
+    def __init__(
+        self, tasks: Tasks | None, function: Callable[P, T], name: str, rules: Rules
+    ) -> None:
         refuse_generator(function)
         # The attributes of a wrapped task must not replace those of this one.
         update_wrapper(self, function, updated=())
         super().__init__(self, Message(b"", expires=rules.expires), None)
         self.name = name
-        self._tasks = tasks
+        self._owner = tasks
         self._function = function
-        self._signature = inspect.signature(function, follow_wrapped=False)
+        self._signature = _signature_of(function)
         self._rules = rules
         self._is_async = inspect.iscoroutinefunction(function)
         if rules.schedule:
@@ -233,7 +265,7 @@ class Task(Sender[P], Generic[P, T]):
         queue: str | None = None,
         headers: Mapping[str, str] | None = None,
         transaction: object = None,
-    ) -> Sender[P]:
+    ) -> Sender[P, T]:
         """Returns a sender of this task.
 
         Args:
@@ -266,7 +298,25 @@ class Task(Sender[P], Generic[P, T]):
         return self._function(*args, **kwargs)
 
     def __repr__(self) -> str:
-        return f"<Task {self.name!r} of {self._tasks.name!r}>"
+        return f"<Task {self.name!r} of {self._owner and self._owner.name!r}>"
+
+    @property
+    def _tasks(self) -> Tasks:
+        if self._owner is None:
+            hint = 'import a module of the application that has `Tasks("QUEUE", shared=True)`'
+            raise InvalidInput(f"the shared task `{self.name}` has no queue ({hint})")
+        return self._owner
+
+
+def _signature_of(function: Callable[..., object]) -> inspect.Signature:
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        # An annotation can name what only the type checker imports.
+        return inspect.signature(
+            function, follow_wrapped=False, annotation_format=Format.FORWARDREF
+        )
+    return inspect.signature(function, follow_wrapped=False)
 
 
 def _name(function: Callable[..., object]) -> str:

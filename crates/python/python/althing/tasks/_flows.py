@@ -1,15 +1,17 @@
 """Describes tasks that run after each other, or beside each other. The library runs them."""
 
+import uuid
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from .. import _althing
 from ..errors import InvalidInput
 from ..records import Duration, Message
-from . import _transport
+from . import _hooks, _transport
 from ._results import Submitted, seconds
+from ._transport import Parcel
 
 if TYPE_CHECKING:
     from ._declaring import Tasks
@@ -25,6 +27,7 @@ class Call(NamedTuple):
     version: int
     takes_input: bool
     expires: Duration | None
+    arguments: tuple[tuple[object, ...], dict[str, object]]
 
 
 Stage = Call | list["list[Stage]"]
@@ -32,6 +35,7 @@ Stage = Call | list["list[Stage]"]
 
 
 class Options(NamedTuple):
+    token: str
     id: str | None
     keep: float | None
     retention: float | None
@@ -92,18 +96,19 @@ class Flow:
         tasks, retention = self._check_owners(on_failure)
         callback = [on_failure._stored] if on_failure else []
         keep = seconds(keep_result)
+        calls = [*_calls(self._stages), *callback]
+        token = uuid.uuid4().hex
 
         with ExitStack() as hooks:
-            headers = _ask_hooks(hooks, [*_calls(self._stages), *callback])
-            stages = _with_headers(self._stages, headers)
-            last_call = next((_with_own_headers(it, headers) for it in callback), None)
+            hooked = _through_hooks(hooks, calls, self._stages, token)
+            stages = _with_calls(self._stages, hooked)
             is_for_transaction = transaction is not None and not tasks.eager
-            options = Options(id, keep, retention, last_call, is_for_transaction)
+            options = Options(token, id, keep, retention, next(hooked, None), is_for_transaction)
 
             prepared = _althing.PreparedFlow.prepare(tasks._connection, stages, options).wait()
             _transport.store_all(tasks, prepared.parcels, transaction)
             prepared.confirm(tasks._connection).wait()
-        return Submitted._of(tasks, prepared.tracker, bool(keep))
+        return Submitted._of(tasks, prepared.tracker, bool(keep), [it.queue for it in calls])
 
     def _check_owners(self, on_failure: Step | None) -> "tuple[Tasks, float]":
         """Returns the first `Tasks`, and the shortest retention that any has set."""
@@ -136,18 +141,20 @@ def _owners_of(flows: list[Flow]) -> list["Tasks"]:
     return list(dict.fromkeys(owner for it in flows for owner in it._owners))
 
 
-Headers = dict[tuple[str, str], dict[str, str]]
-"""By the task and the queue."""
+def _through_hooks(
+    hooks: ExitStack, calls: list[Call], stages: list[Stage], token: str
+) -> Iterator[Call]:
+    """Runs the hooks for each step. Those of the first stay around the submission."""
+    if not _hooks.sends.active():
+        return iter(calls)
 
-
-def _ask_hooks(hooks: ExitStack, calls: list[Call]) -> Headers:
-    """Runs the hooks once for each task. Those of the first stay around the submission."""
-    first, *others = dict.fromkeys((call.task, call.queue) for call in calls)
-    headers = {first: _transport.enter_hooks(hooks, *first)}
-    for other in others:
+    hooked: list[Call] = []
+    for call, id in zip(calls, _althing.PreparedFlow.message_ids(stages, token), strict=False):
+        parcel = Parcel(call.task, call.queue, replace(call.message, id=id), call.arguments)
         with ExitStack() as own_hooks:
-            headers[other] = _transport.enter_hooks(own_hooks, *other)
-    return headers
+            message = _transport.enter_hooks(own_hooks if hooked else hooks, parcel)
+        hooked.append(call._replace(message=message))
+    return iter(hooked)
 
 
 def _calls(stages: list[Stage]) -> Iterator[Call]:
@@ -159,15 +166,9 @@ def _calls(stages: list[Stage]) -> Iterator[Call]:
                 yield from _calls(member)
 
 
-def _with_headers(stages: list[Stage], headers: Headers) -> list[Stage]:
+def _with_calls(stages: list[Stage], calls: Iterator[Call]) -> list[Stage]:
+    """Replaces the steps in the order of `_calls`."""
     return [
-        _with_own_headers(stage, headers)
-        if isinstance(stage, Call)
-        else [_with_headers(member, headers) for member in stage]
+        next(calls) if isinstance(stage, Call) else [_with_calls(it, calls) for it in stage]
         for stage in stages
     ]
-
-
-def _with_own_headers(call: Call, headers: Headers) -> Call:
-    message = _transport.add_headers(call.message, headers[call.task, call.queue])
-    return call._replace(message=message)

@@ -6,10 +6,11 @@ exception of the work, and cannot swallow it. An earlier hook surrounds the late
 
 import inspect
 import sys
+import uuid
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
-from dataclasses import dataclass
-from functools import partial
+from dataclasses import dataclass, field
+from functools import cached_property, partial
 from typing import Any, TypeVar
 
 from ..errors import InvalidInput
@@ -24,12 +25,23 @@ class Outgoing:
     queue: str
     headers: dict[str, str]
     """A hook can add to them before it yields."""
+    args: list[Any] = field(default_factory=list)
+    """The arguments without a name. A step lacks the result of the stage before it."""
+    kwargs: dict[str, Any] = field(default_factory=dict)
+    is_scheduled: bool = False
+    """Whether a worker sends it for a tick of `cron`."""
+    _known_id: str | None = None
+
+    @cached_property
+    def id(self) -> str:
+        """The ID that its attempts have."""
+        return self._known_id or uuid.uuid4().hex
 
 
 S = TypeVar("S", bound=Callable[[Outgoing], Iterator[None]])
 A = TypeVar("A", bound=Callable[[Attempt], Iterator[None]])
 W = TypeVar("W", bound=Callable[[Attempt], AsyncIterator[None]])
-R = TypeVar("R", bound=Callable[[], Iterator[None]])
+R = TypeVar("R", bound=Callable[[], Iterator[None] | AsyncIterator[None]])
 
 
 def around_send(hook: S) -> S:
@@ -51,8 +63,11 @@ def around_async_attempt(hook: W) -> W:
 
 
 def around_process(hook: R) -> R:
-    """Runs `hook` around the life of each process in which a worker runs tasks."""
-    processes.add(hook)
+    """Runs `hook` around the life of each process in which a worker runs tasks.
+
+    An `async def` runs on the event loop of the tasks, within the plain hooks.
+    """
+    (async_processes if inspect.isasyncgenfunction(hook) else processes).add(hook)
     return hook
 
 
@@ -60,6 +75,8 @@ class Hooks:
     """The hooks of one kind, in order."""
 
     def __init__(self, *, is_async: bool = False) -> None:
+        self.has_own = False
+        """Whether the program has added one."""
         self._is_async = is_async
         self._all: list[tuple[str | None, Callable[..., Any]]] = []
 
@@ -70,22 +87,23 @@ class Hooks:
         elif not self._is_async and inspect.isgeneratorfunction(hook):
             self._all.append((library, contextmanager(hook)))
         else:
-            hint = "only `around_async_attempt` takes an `async def`, and it takes no other"
-            raise InvalidInput(f"the hook {hook!r} must be a function that yields ({hint})")
+            form = "an `async def`" if self._is_async else "a plain function"
+            raise InvalidInput(f"the hook {hook!r} must be {form} that yields")
+        self.has_own |= library is None
 
     def enter(self, stack: ExitStack, *args: object) -> None:
-        for hook in self._active():
+        for hook in self.active():
             manager = hook(*args)
             manager.__enter__()
             stack.push(partial(_leave, manager))
 
     async def enter_async(self, stack: AsyncExitStack, *args: object) -> None:
-        for hook in self._active():
+        for hook in self.active():
             manager = hook(*args)
             await manager.__aenter__()
             stack.push_async_exit(partial(_leave_async, manager))
 
-    def _active(self) -> list[Callable[..., Any]]:
+    def active(self) -> list[Callable[..., Any]]:
         return [hook for library, hook in self._all if library is None or library in sys.modules]
 
 
@@ -101,3 +119,4 @@ sends = Hooks()
 attempts = Hooks()
 async_attempts = Hooks(is_async=True)
 processes = Hooks()
+async_processes = Hooks(is_async=True)

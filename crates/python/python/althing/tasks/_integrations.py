@@ -19,7 +19,7 @@ def install() -> None:
     _hooks.attempts.add(_open_sentry_scope, "sentry_sdk")
     _deaths.hooks.append(_report_to_sentry)
     _hooks.attempts.add(_renew_connections, "django.db")
-    _hooks.async_attempts.add(_renew_async_connections, "django.db")
+    _hooks.async_attempts.add(_own_connections, "django.db")
 
 
 def _trace_send(outgoing: Outgoing) -> Iterator[None]:
@@ -65,7 +65,8 @@ def _has_sentry() -> bool:
 def _pass_sentry_trace(outgoing: Outgoing) -> Iterator[None]:
     import sentry_sdk
 
-    if _has_sentry() and (parent := sentry_sdk.get_traceparent()):
+    # All ticks would share the one trace of their worker.
+    if not outgoing.is_scheduled and _has_sentry() and (parent := sentry_sdk.get_traceparent()):
         outgoing.headers["sentry-trace"] = parent
         parts = [outgoing.headers.get("baggage"), sentry_sdk.get_baggage()]
         outgoing.headers["baggage"] = ",".join(filter(None, parts))
@@ -116,20 +117,29 @@ def _renew_connections(attempt: Attempt) -> Iterator[None]:
         _close_old_connections(attempt)
 
 
-async def _renew_async_connections(attempt: Attempt) -> AsyncIterator[None]:
-    """The queries of an `async def` run on another thread, which has its own connections."""
-    close = import_module("asgiref.sync").sync_to_async(_close_old_connections)
-    await close(attempt)
-    try:
+async def _own_connections(attempt: Attempt) -> AsyncIterator[None]:
+    """Gives the queries of an `async def` a thread of their own, as an ASGI request has."""
+    if not _has_own_connections(attempt):
         yield
-    finally:
-        await close(attempt)
+        return
+
+    sync = import_module("asgiref.sync")
+    async with sync.ThreadSensitiveContext():
+        try:
+            yield
+        finally:
+            # The thread ends, so no later attempt could use them.
+            await sync.sync_to_async(import_module("django.db").connections.close_all)()
 
 
 def _close_old_connections(attempt: Attempt) -> None:
     with suppress(RuntimeError):
         asyncio.get_running_loop()
         return
-    # A local attempt shares the connection and the transaction of its test.
-    if not attempt.is_local and import_module("django.conf").settings.configured:
+    if _has_own_connections(attempt):
         import_module("django.db").close_old_connections()
+
+
+def _has_own_connections(attempt: Attempt) -> bool:
+    """A local attempt shares the connection and the transaction of its test."""
+    return not attempt.is_local and bool(import_module("django.conf").settings.configured)

@@ -108,12 +108,21 @@ def run_all(tasks: "Tasks", parcels: Sequence[tuple[str, Message]]) -> None:
         _backlog.reset(token)
 
 
+def withdraw(id: str) -> bool:
+    """Removes an eager task that waits for the running one. Returns whether there was one."""
+    backlog = _backlog.get() or deque()
+    position = next((at for at, it in enumerate(backlog) if at and it[2].id == id), None)
+    if position:
+        del backlog[position]
+    return bool(position)
+
+
 def run(tasks: "Tasks", queue: str, message: Message) -> Message | None:
     """Runs all attempts of a task, or returns it postponed. Raises the exception of a dead one."""
     known = ChainMap(*(it._by_name for it in [tasks, *declared] if queue in it.queues))
     call = json.loads(message.body)
     name = call.get("name", call["task"])
-    if name not in known:
+    if not (task := known.get(name) or known.get(_althing.FRAMEWORK_TASK)):
         raise InvalidInput(f"the queue `{queue}` has no task `{name}` (import its module)")
     message = replace(message, id=message.id or uuid.uuid4().hex)
     number = 1
@@ -124,7 +133,7 @@ def run(tasks: "Tasks", queue: str, message: Message) -> Message | None:
             if followed is None:
                 return None
 
-        is_last = number == known[name]._rules.policy.attempts
+        is_last = number == (task._rules.policy.attempts or task._tasks._settings.attempts)
         given = replace(message, body=followed.body) if followed else message
         attempt = LocalAttempt(given, number, token, is_last, followed)
         invocation = Invocation(attempt, known, tasks._open(queue))

@@ -3,15 +3,16 @@
 import uuid
 from contextlib import ExitStack
 from dataclasses import replace
+from types import GenericAlias
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec
 
 from .. import _althing, _codec
 from ..aio import _loop
 from ..errors import InvalidInput
 from ..records import Message
-from . import _transport
+from . import _hooks, _transport
 from ._flows import Call, Step
-from ._results import Submitted
+from ._results import Returned, Submitted
 from ._transport import Parcel, Receipt
 
 if TYPE_CHECKING:
@@ -20,8 +21,12 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 
 
-class Sender(Generic[P]):
+class Sender(Generic[P, Returned]):
     """Sends one task with certain options. `Task.options` creates it."""
+
+    if not TYPE_CHECKING:
+        # `Sender[P]` is valid too, and `Generic` takes a default only since Python 3.13.
+        __class_getitem__ = classmethod(GenericAlias)
 
     def __init__(
         self, task: "Task[P, Any]", template: Message, transaction: object, queue: str | None = None
@@ -39,22 +44,19 @@ class Sender(Generic[P]):
         Raises:
             TypeError: The arguments do not fit the function, or would not arrive equal.
         """
-        parcel = self._parcel(args, kwargs)
+        parcel = self._parcel(args, kwargs, needs_id=_hooks.sends.has_own)
         return _transport.send(self._task._tasks, parcel, self._transaction).is_new
 
     async def send_async(self, /, *args: P.args, **kwargs: P.kwargs) -> bool:
         """Like `send`, for asyncio."""
-        parcel = self._parcel(args, kwargs)
+        parcel = self._parcel(args, kwargs, needs_id=_hooks.sends.has_own)
         return (await _transport.send_async(self._task._tasks, parcel, self._transaction)).is_new
 
-    def submit(self, /, *args: P.args, **kwargs: P.kwargs) -> Submitted:
+    def submit(self, /, *args: P.args, **kwargs: P.kwargs) -> Submitted[Returned]:
         """Like `send`, and returns the task's ID, with the means to cancel it or get its result."""
-        parcel = self._parcel(args, kwargs, needs_id=True)
-        receipt = _transport.send(self._task._tasks, parcel, self._transaction)
-        tracker = self._track(parcel, receipt)
-        return self._submitted(tracker.wait() if isinstance(tracker, _althing.Call) else tracker)
+        return self._submit(self._parcel(args, kwargs, needs_id=True))
 
-    async def submit_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Submitted:
+    async def submit_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Submitted[Returned]:
         """Like `submit`, for asyncio."""
         parcel = self._parcel(args, kwargs, needs_id=True)
         receipt = await _transport.send_async(self._task._tasks, parcel, self._transaction)
@@ -63,7 +65,7 @@ class Sender(Generic[P]):
             tracker = await _loop.wait(tracker)
         return self._submitted(tracker)
 
-    def submitted(self, id: str) -> Submitted:
+    def submitted(self, id: str) -> Submitted[Returned]:
         """Follows the latest task that was submitted with this ID, also in another process."""
         queues = list(dict.fromkeys([self._queue, *self._task._tasks.queues]))
         return Submitted(self._task._tasks, id, self._task.name, queues, self._keeps)
@@ -82,9 +84,8 @@ class Sender(Generic[P]):
         """Returns the message that `send` would store."""
         if self._transaction is not None:
             raise InvalidInput("a message cannot keep its transaction (call `send` for each task)")
-        task, queue, message, _ = self._parcel(args, kwargs)
         with ExitStack() as hooks:
-            return _transport.add_headers(message, _transport.enter_hooks(hooks, task, queue))
+            return _transport.enter_hooks(hooks, self._parcel(args, kwargs))
 
     @property
     def _queue(self) -> str:
@@ -94,18 +95,25 @@ class Sender(Generic[P]):
     def _keeps(self) -> bool:
         return bool(self._task._rules.keep_result)
 
-    def _submitted(self, tracker: _althing.Tracker) -> Submitted:
-        return Submitted._of(self._task._tasks, tracker, self._keeps)
+    def _submit(self, parcel: Parcel) -> Submitted[Returned]:
+        receipt = _transport.send(self._task._tasks, parcel, self._transaction)
+        tracker = self._track(parcel, receipt)
+        return self._submitted(tracker.wait() if isinstance(tracker, _althing.Call) else tracker)
+
+    def _submitted(self, tracker: _althing.Tracker) -> Submitted[Returned]:
+        return Submitted._of(self._task._tasks, tracker, self._keeps, [self._queue])
 
     def _track(
         self, parcel: Parcel, receipt: Receipt
     ) -> "_althing.Tracker | _althing.Call[_althing.Tracker]":
         """Only a direct send with a record needs the engine for that."""
         tasks = self._task._tasks
-        task, queue, message, _ = parcel
+        task, queue, message, *_ = parcel
         if not self._keeps:
             return _althing.Tracker.of_task(message.id or "", task, [queue], False)
-        if self._transaction is None or tasks.eager:
+        if tasks.eager:
+            return _althing.Tracker.of_local(tasks._connection, queue, message)
+        if self._transaction is None:
             return _althing.Tracker.of_sent(tasks._connection, queue, message, receipt.is_new)
         return _althing.Tracker.in_transaction(queue, message, receipt.earlier)
 
@@ -123,7 +131,7 @@ class Sender(Generic[P]):
         if keep or rules.version > 1:
             body = _althing.add_extras(body, rules.version, keep, random_id, self._details)
         message = replace(self._template, body=body, id=id)
-        return Parcel(self._task.name, self._queue, message, chosen_id is not None)
+        return Parcel(self._task.name, self._queue, message, (args, kwargs), chosen_id is not None)
 
     def _body(self, args: tuple[object, ...], kwargs: dict[str, object]) -> bytes:
         call = {"task": self._task.name, "args": list(args), "kwargs": kwargs}
@@ -137,5 +145,13 @@ class Sender(Generic[P]):
             )
         message = replace(template, body=self._body(args, kwargs), expires=None)
         version = self._task._rules.version
-        call = Call(self._task.name, self._queue, message, version, takes_input, template.expires)
+        call = Call(
+            self._task.name,
+            self._queue,
+            message,
+            version,
+            takes_input,
+            template.expires,
+            (args, kwargs),
+        )
         return Step(self._task._tasks, call)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from itertools import groupby
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .. import _althing
 from .._database import Build, execute, execute_async
@@ -23,6 +23,7 @@ class Parcel(NamedTuple):
     task: str
     queue: str
     message: Message
+    arguments: tuple[Sequence[Any], Mapping[str, Any]]
     has_chosen_id: bool = False
 
 
@@ -34,7 +35,7 @@ class Receipt(NamedTuple):
 
 def send(tasks: "Tasks", parcel: Parcel, transaction: object) -> Receipt:
     with ExitStack() as hooks:
-        message = add_headers(parcel.message, enter_hooks(hooks, parcel.task, parcel.queue))
+        message = enter_hooks(hooks, parcel)
         if tasks.eager:
             tasks._run_eagerly([(parcel.queue, message)])
             return Receipt(True)
@@ -57,7 +58,7 @@ async def send_async(tasks: "Tasks", parcel: Parcel, transaction: object) -> Rec
         return await asyncio.to_thread(send, tasks, parcel, None)
 
     with ExitStack() as hooks:
-        message = add_headers(parcel.message, enter_hooks(hooks, parcel.task, parcel.queue))
+        message = enter_hooks(hooks, parcel)
         if transaction is None:
             return Receipt(await _loop.wait(tasks._open(parcel.queue)._native.send_task(message)))
 
@@ -81,16 +82,16 @@ def store_all(tasks: "Tasks", parcels: Sequence[tuple[str, Message]], transactio
             execute(transaction, _insertion(tasks, queue, message))
 
 
-def enter_hooks(hooks: ExitStack, task: str, queue: str) -> dict[str, str]:
-    """Returns the headers that the hooks have added."""
-    outgoing = _hooks.Outgoing(task, queue, {})
+def enter_hooks(hooks: ExitStack, parcel: Parcel, *, is_scheduled: bool = False) -> Message:
+    """Returns the message with the headers of the hooks, and with the ID that one has read."""
+    task, queue, message, (args, kwargs), _ = parcel
+    if not _hooks.sends.active():
+        return message
+
+    outgoing = _hooks.Outgoing(task, queue, {}, [*args], {**kwargs}, is_scheduled, message.id)
     _hooks.sends.enter(hooks, outgoing)
-    return outgoing.headers
-
-
-def add_headers(message: Message, headers: Mapping[str, str]) -> Message:
-    """A message's own headers replace those of the hooks."""
-    return replace(message, headers={**headers, **message.headers}) if headers else message
+    id = vars(outgoing).get("id", message.id)
+    return replace(message, id=id, headers={**outgoing.headers, **message.headers})
 
 
 def insertion(engine: Callable[[], _althing.Connection], queue: str, message: Message) -> Build:

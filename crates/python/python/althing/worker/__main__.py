@@ -12,11 +12,13 @@ from contextlib import ExitStack
 from .. import _althing
 from .._extras import require
 from ..errors import Error, InvalidInput
-from ..tasks import _hooks
+from ..tasks import Tasks, _hooks
 from ._calls import work_for_job
+from ._event_loop import EventLoop
 from ._finding import find_queues
 from ._logging import set_up_logging, use_json
 from ._monitoring import Monitoring, reporting_to_parent
+from ._preloading import continue_in_forks
 from ._runner import Limits, Runner
 from ._supervisor import SPENT, Supervisor
 
@@ -59,13 +61,23 @@ def _run(options: argparse.Namespace) -> int:
         monitoring = Monitoring(options.listen_metrics, options.slots)
         Supervisor(queues, command, options.slots, options.grace, monitoring).run()
         return 0
+    return _run_tasks(queues, options)
+
+
+def _run_tasks(queues: dict[str, Tasks], options: argparse.Namespace) -> int:
+    supervisor = os.getppid()
+    if options.preload:
+        continue_in_forks()
+
     limits = Limits(
         options.concurrency, options.threads, options.grace, options.max_tasks, options.max_memory
     )
+    loop = EventLoop()
     with ExitStack() as hooks:
         _hooks.processes.enter(hooks)
+        hooks.enter_context(loop.within(_hooks.async_processes))
         hooks.enter_context(reporting_to_parent())
-        return SPENT if Runner(queues, limits, options.child).run() else 0
+        return SPENT if Runner(queues, limits, options.child, loop).run(supervisor) else 0
 
 
 def _check_for_job(options: argparse.Namespace) -> None:
@@ -127,6 +139,8 @@ def _parser() -> argparse.ArgumentParser:
     add("--max-tasks", type=count, default=math.inf, metavar="COUNT", help=text)
     text = "replace a process after it has used this much, such as 500M"
     add("--max-memory", type=size, default=math.inf, metavar="SIZE", help=text)
+    text = "replace such a process by a fork, without importing the application again"
+    add("--preload", action="store_true", help=text)
     add("--reload", action="store_true", help="restart when a Python file in this folder changes")
     text = "give the running tasks back this long after a signal (default: no limit)"
     add("--grace", type=time, default=math.inf, metavar="TIME", help=text)

@@ -9,6 +9,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from types import FunctionType, ModuleType
 
+from .._althing import FRAMEWORK_TASK
+from .._base import log
 from ..errors import InvalidInput
 from ..tasks import Task, Tasks
 from ..tasks._local import declared
@@ -21,17 +23,36 @@ def find_queues(modules: list[str], packages: list[str], wanted: list[str]) -> d
         import_module("django").setup()
         if not modules and not packages:
             modules += _modules_of_django()
+            _create_backends()
     modules += [module for package in packages for module in _task_modules(package)]
-    found = {tasks for module in modules for tasks in _tasks_in(_import(module))}
-    if backend := sys.modules.get("althing.django"):
-        found.update(backend._all_tasks.values())
-    known = [(name, it) for it in declared if it in found and it._by_name for name in it.queues]
+    # The `Tasks` of a shared task can be in a later module.
+    imported = list(map(_import, modules))
+    found = {tasks for module in imported for tasks in _tasks_in(module)}
+    if backend := sys.modules.get("althing.django._backend"):
+        found.update(backend.all_tasks.values())
+    known = _owners_by_queue([it for it in declared if it in found and it._by_name], wanted)
     if not known:
         raise InvalidInput("the modules have no task (decorate a function with `@tasks.task`)")
     queues = {name: _owner(name, known) for name in wanted or dict(known)}
-    if len({it._url or os.environ.get("ALTHING_ENGINE") for it in queues.values()}) > 1:
+    if len({_engine_of(it) for it in queues.values()}) > 1:
         raise InvalidInput("the queues are on several engines (choose those of one with --queue)")
     return queues
+
+
+def _owners_by_queue(found: list[Tasks], wanted: list[str]) -> list[tuple[str, Tasks]]:
+    """A backend of Django of which no task is imported yet gives way to all others."""
+    spare = [it for it in found if it._by_name.keys() == {FRAMEWORK_TASK}]
+    known = [(name, it) for it in found if it not in spare for name in it.queues]
+    for tasks in spare:
+        if known and not wanted and _engine_of(tasks) != _engine_of(known[0][1]):
+            log.warning("Django's queue `%s` is on another engine, and needs a worker", tasks.name)
+        else:
+            known += [(name, tasks) for name in tasks.queues if name not in dict(known)]
+    return sorted(known, key=lambda pair: found.index(pair[1]))
+
+
+def _engine_of(tasks: Tasks) -> object:
+    return tasks._url or os.environ.get("ALTHING_ENGINE")
 
 
 def _owner(queue: str, known: list[tuple[str, Tasks]]) -> Tasks:
@@ -52,9 +73,18 @@ def _modules_of_django() -> Iterator[str]:
     for app in import_module("django.apps").apps.get_app_configs():
         if hasattr(app.module, "__path__") and find_spec(f"{app.name}.tasks"):
             yield f"{app.name}.tasks"
-    # The views import every task that they send.
+    # The views import the tasks that are in other modules.
     if urls := getattr(import_module("django.conf").settings, "ROOT_URLCONF", None):
         yield urls
+
+
+def _create_backends() -> None:
+    """Django creates a backend only at its first use."""
+    import_string = import_module("django.utils.module_loading").import_string
+    for alias, params in getattr(import_module("django.conf").settings, "TASKS", {}).items():
+        kind = import_string(params["BACKEND"])
+        if any(base.__module__ == "althing.django._backend" for base in kind.__mro__):
+            kind(alias, params)
 
 
 def _task_modules(package: str) -> Iterator[str]:

@@ -12,7 +12,7 @@ import threading
 import time
 from collections.abc import Coroutine, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from contextvars import Context, copy_context
 from dataclasses import dataclass
 from typing import Any
@@ -24,6 +24,8 @@ from .._system import peak_memory
 from ..aio._loop import wait
 from ..records import Policy
 from ..tasks import Task, Tasks, _deaths
+from ..tasks._stalls import Stalls
+from ._event_loop import EventLoop
 from ._process import Watchdog, handle_until_fork
 from ._running import Running
 
@@ -41,15 +43,16 @@ class Limits:
 class Runner:
     """A child of the supervisor."""
 
-    def __init__(self, queues: dict[str, Tasks], limits: Limits, mark: int) -> None:
+    def __init__(
+        self, queues: dict[str, Tasks], limits: Limits, mark: int, loop: EventLoop
+    ) -> None:
         self._queues = {name: (it._by_name, it._open(name)) for name, it in queues.items()}
         self._limits = limits
         self._mark = _althing.Mark(mark)
         self._watchdog = Watchdog()
         self._is_stopped = False
         self._hub = expected_hub()
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._starting_loop = threading.Lock()
+        self._loop = loop
         self._pool = ThreadPoolExecutor(limits.threads, "task") if limits.threads > 1 else None
         self._free_threads = threading.Semaphore(limits.threads - 1)
         self._running: set[Running] = set()
@@ -60,8 +63,11 @@ class Runner:
         slots = max(limits.concurrency, limits.threads)
         grace = max(limits.grace, 0) if limits.grace < math.inf else None
         self._worker, self._work = _althing.Worker.start(connection, sources, slots, grace)
+        self._stalls = Stalls(
+            self._worker, lambda: [it.attempt for it in self._running.copy()], limits.threads, slots
+        )
 
-    def run(self) -> bool:
+    def run(self, supervisor: int) -> bool:
         """Returns when its tasks have ended, and whether that is because of its limits."""
         self._listen()
         threading.Thread(target=self._report_deaths, name="deaths", daemon=True).start()
@@ -79,7 +85,7 @@ class Runner:
             self._worker.stop()
         self._work.wait()
         if not self._is_stopped and not is_spent:
-            os.kill(os.getppid(), signal.SIGURG)
+            os.kill(supervisor, signal.SIGURG)
         # A task can go on after it has chosen its outcome, or lost its lease.
         self._await_running()
         signal.signal(signal.SIGQUIT, signal.SIG_IGN)
@@ -135,6 +141,7 @@ class Runner:
         except Exception as error:
             attempt.retry(describe(error), None, None, None)
             return None
+        running.attempt._stalls = self._stalls
         self._running.add(running)
         if self._pool is None:
             return self._call(running)
@@ -151,7 +158,7 @@ class Runner:
     def _call(self, running: Running) -> _althing.Attempt | None:
         context = copy_context()
         if rest := context.run(running.call):
-            self._event_loop().call_soon_threadsafe(self._spawn, running, rest, context)
+            self._loop.get().call_soon_threadsafe(self._spawn, running, rest, context)
             return None
         if programs := self._leave(running):
             programs.wait()
@@ -191,19 +198,6 @@ class Runner:
             running.report(leaves_success)
         finally:
             self._running.discard(running)
-
-    def _event_loop(self) -> asyncio.AbstractEventLoop:
-        def run(loop: asyncio.AbstractEventLoop) -> None:
-            while True:
-                # asyncio passes these on from any task, after it has failed that task.
-                with suppress(SystemExit, KeyboardInterrupt):
-                    loop.run_forever()
-
-        with self._starting_loop:
-            if self._loop is None:
-                self._loop = asyncio.new_event_loop()
-                threading.Thread(target=run, args=[self._loop], name="tasks", daemon=True).start()
-        return self._loop
 
 
 def _rules_of(tasks: Mapping[str, Task[..., Any]]) -> dict[str, tuple[Policy, int]]:

@@ -2,9 +2,10 @@
 
 import asyncio
 import ctypes
+import math
 import os
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from typing import Any
@@ -14,10 +15,11 @@ from .._alarm import REASON
 from .._base import QueueBase
 from .._green import Hub
 from ..errors import TimeLimitExceeded
-from ..tasks import Task
+from ..tasks import SoftTimeLimitExceeded, Task
 from ..tasks._attempt import Interrupted
 from ..tasks._calling import Invocation
 from ._process import Watchdog, end_forked_child
+from ._soft_limit import within_soft_limit
 
 Throw = Callable[[BaseException], object]
 
@@ -40,6 +42,8 @@ class Running(Invocation):
         self._pid = os.getpid()
         self._throw: Throw | None = None
         """Ends the function, while that runs."""
+        self._soft_limit = math.inf
+        """The age at which the plain function is yet to get its exception."""
         self._is_interrupted = False
         self._has_ended = False
         # A signal handler takes it too.
@@ -50,7 +54,7 @@ class Running(Invocation):
     def interrupt(self) -> None:
         """Ends the function if the attempt must end. On the function's thread, this raises."""
         if (error := self._interruption()) is None:
-            return
+            return self._enforce_soft_limit()
         with self._mutex:
             if self._is_interrupted or self._has_ended:
                 return
@@ -65,11 +69,15 @@ class Running(Invocation):
             self._watchdog.forget(self)
 
     def interruptible(self) -> AbstractContextManager[None]:
+        if limit := self.attempt._task._rules.soft_time_limit:
+            self._soft_limit = self.native.age + limit
+            self.native.signal_after(limit)
         if self._hub:
             return self._guard(partial(self._throw_into_greenlet, self._hub, self._hub.greenlet()))
         return self._guard(partial(_throw_into_thread, threading.get_ident()))
 
     def cancellable(self) -> AbstractContextManager[None]:
+        self._soft_limit = math.inf
         task = asyncio.current_task()
         assert task
 
@@ -78,6 +86,16 @@ class Running(Invocation):
                 task.cancel()
 
         return self._guard(lambda _: task.get_loop().call_soon_threadsafe(cancel))
+
+    def with_soft_limit(self, body: Coroutine[Any, Any, object]) -> Awaitable[object]:
+        limit = self.attempt._task._rules.soft_time_limit
+        return within_soft_limit(body, limit) if limit else body
+
+    def _enforce_soft_limit(self) -> None:
+        with self._mutex:
+            if self._throw and self.native.age >= self._soft_limit:
+                self._soft_limit = math.inf
+                self._throw(SoftTimeLimitExceeded())
 
     @contextmanager
     def _guard(self, throw: Throw) -> Iterator[None]:

@@ -5,13 +5,13 @@ import os
 import secrets
 import signal
 import subprocess
-import threading
 import time
 
 from .. import _althing
 from .._base import log
 from ..errors import Error
 from ..tasks import Tasks
+from ._feeding import Feeding
 from ._monitoring import Monitoring
 from ._starting import await_engine, count_signals
 
@@ -75,9 +75,10 @@ class Supervisor:
         if (engine := await_engine(self._connection, self._stops, self._create_queues)) is None:
             return
         self._monitoring.follow(self._connection)
-        feeders = [self._start_feeder(name, tasks) for name, tasks in self._queues.items()]
+        feeders = [Feeding(name, tasks, self._end_feeding) for name, tasks in self._queues.items()]
         children = [self._start(slot) for slot in range(self._count)]
-        names = ", ".join(sorted({name for it in self._queues.values() for name in it._by_name}))
+        known = {name for it in self._queues.values() for name in it._by_name}
+        names = ", ".join(sorted(known)).replace(_althing.FRAMEWORK_TASK, "any task of Django", 1)
         queues = "`, `".join(self._queues)
         processes = "1 process" if self._count == 1 else f"{self._count} processes"
         log.info("working for `%s` on %s with %s: %s", queues, engine, processes, names)
@@ -86,11 +87,11 @@ class Supervisor:
                 children = [self._alive(slot, child) for slot, child in enumerate(children)]
                 time.sleep(_TICK)
         finally:
-            for feeder, _ in feeders:
+            for feeder in feeders:
                 feeder.stop()
             self._stop(children)
-            for _, watcher in feeders:
-                watcher.join()
+            for feeder in feeders:
+                feeder.join()
         if self._errors:
             raise self._errors[0]
 
@@ -102,23 +103,11 @@ class Supervisor:
         for name, tasks in self._queues.items():
             _althing.Queue(self._connection, name, "default", tasks._settings).create().wait()
 
-    def _start_feeder(self, queue: str, tasks: Tasks) -> tuple[_althing.Feeder, threading.Thread]:
-        schedules = [
-            (it.schedule_name, *it._rules.schedule, it._parcel((), {}).message)
-            for it in tasks._by_name.values()
-            if it._rules.schedule and it._queue == queue
-        ]
-        feeder, feeding = _althing.Feeder.start(self._connection, queue, schedules)
-        watcher = threading.Thread(target=self._watch, args=[feeding], daemon=True)
-        watcher.start()
-        return feeder, watcher
-
-    def _watch(self, feeding: _althing.Call[object]) -> None:
-        try:
-            feeding.wait()
-            self._drain()
-        except Error as error:
+    def _end_feeding(self, error: Error | None) -> None:
+        if error:
             self._errors.append(error)
+        else:
+            self._drain()
 
     def _start(self, slot: int) -> _Child:
         return _Child(self._command, self._monitoring.variables_of_child(slot))

@@ -132,6 +132,10 @@ impl Plan {
         format!("{}{}", self.token, self.nodes[node].place)
     }
 
+    pub(super) fn failure_id(&self) -> String {
+        format!("{}.failure", self.token)
+    }
+
     pub(in crate::tasks) fn new_record(&self) -> Record {
         // Without the record, a duplicate would start the flow again.
         let keep = self.keep.unwrap_or_default().max(self.retention);
@@ -160,7 +164,7 @@ impl Plan {
 
         let mut envelope = Envelope::parse(&call).map_err(no_task_error)?;
         envelope.require_version(step.version);
-        Ok(Some(step.parcel(envelope.to_body(), format!("{}.failure", self.token))))
+        Ok(Some(step.parcel(envelope.to_body(), self.failure_id())))
     }
 
     /// Adds the stages from the last. Returns the start of the chain, and whether it reads its

@@ -73,7 +73,28 @@ impl Flow {
         client: &Client,
         is_for_transaction: bool,
     ) -> Result<PreparedFlow, Error> {
-        let plan = Plan::new(self, new_token())?;
+        self.prepare_as(new_token(), client, is_for_transaction).await
+    }
+
+    /// Returns the IDs that its steps have under this token, in their order, and last that of its
+    /// callback for a failure.
+    #[doc(hidden)]
+    pub fn message_ids(self, token: String) -> Result<Vec<String>, Error> {
+        let plan = Plan::new(self, token)?;
+        let steps = plan.steps().map(|(node, _)| plan.message_id(node));
+        Ok(steps.chain([plan.failure_id()]).collect())
+    }
+
+    /// Like [`Self::prepare`]. `token` must be random.
+    #[doc(hidden)]
+    #[compile_once]
+    pub async fn prepare_as(
+        self,
+        token: String,
+        client: &Client,
+        is_for_transaction: bool,
+    ) -> Result<PreparedFlow, Error> {
+        let plan = Plan::new(self, token)?;
         Message::validate_id(&plan.id)?;
         check_steps(client, &plan).await?;
         if !is_for_transaction {

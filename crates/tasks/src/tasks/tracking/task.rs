@@ -107,6 +107,18 @@ impl Tracker {
         }
         Ok(tracker)
     }
+
+    /// Like [`Self::of_sent`], for a task that runs in its sender, and so is in no queue.
+    #[compile_once]
+    pub async fn of_local(client: &Client, queue: &str, message: &Message) -> Result<Self, Error> {
+        let envelope = Envelope::parse(&message.body).map_err(no_task_error)?;
+        if let Some(ticket) = &envelope.record {
+            let record = Record::of_task(queue, message, &envelope, ticket);
+            let record = Record { is_local: true, ..record };
+            Records::new(client).create(&ticket.token, &record).await?;
+        }
+        Self::of_message(queue, message, &Handover::Stored)
+    }
 }
 
 /// The message and the record of one submission.
@@ -186,6 +198,9 @@ pub(super) async fn cancel(target: &Target, task: &str, client: &Client) -> Resu
     // It is not the task that a handle from a transaction follows. That can be open or rolled back.
     let token = find_token(target, task, client).await?;
     let Sighting { token, queue, place, record } = sight_token(target, task, client, token).await?;
+    if let (Some(token), Some(local)) = (&token, record.as_ref().filter(|it| it.is_local)) {
+        return Ok(local.ending.is_none() && Records::new(client).cancel(token, local).await?);
+    }
     let Some((queue, body)) = queue.zip(place.body()) else {
         // A task in an open transaction is known only to its sender.
         let Known { was_stored: false, unsent: Some(new), .. } = target.known() else {
