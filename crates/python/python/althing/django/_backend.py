@@ -1,14 +1,13 @@
-"""A backend for `django.tasks` of Django 6, and for its backport `django_tasks`.
+"""A backend for `django.tasks` of Django 6, and for its backport `django_tasks`."""
 
-TASKS = {"default": {"BACKEND": "althing.django.Backend"}}
-"""
-
+import json
 import os
 import socket
 import sys
 import traceback
 from dataclasses import fields, replace
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
@@ -17,13 +16,13 @@ from django.conf import settings
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
-from . import _althing, _codec
-from ._keys import Keys
-from .errors import InvalidInput, Unknown, Unreachable
-from .tasks import Tasks, current
-from .tasks._results import seconds
-
-__all__ = ["Backend"]
+from .. import _althing, _codec
+from .._base import log
+from .._keys import Keys
+from ..errors import InvalidInput, Unknown, Unreachable
+from ..tasks import Sender, Tasks, current
+from ..tasks._results import seconds
+from ._transactions import Uncommitted, find_uncommitted, open_transactions, reaches_workers
 
 _is_backport = "django_tasks" in sys.modules or not find_spec("django.tasks")
 _package = "django_tasks" if _is_backport else "django.tasks"
@@ -34,8 +33,12 @@ _BaseBackend: Any = import_module(f"{_package}.backends.base").BaseTaskBackend
 
 _STATES = {"waiting": _Status.READY, "running": _Status.RUNNING, "done": _Status.SUCCESSFUL}
 _FAILED_PATH = "althing.errors.TaskFailed"
+# Has all tasks of a backend that takes any name of a queue, which its workers cannot know.
+_ONLY_QUEUE = "default"
+# The seconds after which a task returns that the worker's code lacks, as during a deploy.
+_UNKNOWN_TASK_DELAY = 30
 
-_all_tasks: dict[str, Tasks] = {}
+all_tasks: dict[str, Tasks] = {}
 """By the settings of their backend, which Django creates anew in each thread."""
 
 
@@ -52,40 +55,38 @@ class Backend(_BaseBackend):  # type: ignore[misc]
         options = dict(self.options)
         self._keep_result = seconds(options.pop("keep_result", timedelta(days=7))) or 1
         self._retry_on = options.pop("retry_on", ())
-        if not self.queues:
-            raise InvalidInput(f"the task backend `{alias}` needs the names of its `QUEUES`")
-        names = params.get("QUEUES") or self.queues
+
+        names = params.get("QUEUES") or self.queues or [_ONLY_QUEUE]
         first, *others = [_queue_for(name, priority) for priority in (1, 0, -1) for name in names]
         tasks = Tasks(first, other_queues=others, **options)
-        self._tasks = _all_tasks.setdefault(repr((alias, params)), tasks)
+        self._tasks = all_tasks.setdefault(repr((alias, params)), tasks)
+        self._declare(_althing.FRAMEWORK_TASK)
 
     def validate_task(self, task: Any) -> None:
-        """Also makes the task known to the workers. Django calls it when a task is defined."""
+        """Django calls it when a task is defined."""
         super().validate_task(task)
-        if task.module_path not in self._tasks._by_name:
-            self._tasks.task(
-                name=task.module_path,
-                retry_on=(Unreachable, Unknown, self._retry_on),
-                keep_result=self._keep_result,
-            )(self._run)
+        self._declare(task.module_path)
 
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
-        """Sends a task."""
+        """Sends a task. Within `atomic`, it is sent only if that commits."""
         self.validate_task(task)
         result = self._new_result(task, "", args, kwargs)
         delay = timedelta()
         if task.run_after is not None:
             delay = max(task.run_after - timezone.now(), delay)
 
-        queue = _queue_for(task.queue_name, task.priority)
+        queue = _queue_for(task.queue_name if self.queues else _ONLY_QUEUE, task.priority)
         sender = self._tasks._by_name[task.module_path].options(delay=delay, queue=queue)
         sender._details = _codec.encode(_choices_of(task))
-        result = replace(result, id=sender.submit(*result.args, **result.kwargs).id)
+        result = self._submit(sender, result)
         _signals.task_enqueued.send(type(self), task_result=result)
         return result
 
     def get_result(self, result_id: str) -> Any:
         """Returns the state of a task. One that is cancelled, or dead by crashes, has failed."""
+        if uncommitted := find_uncommitted(result_id):
+            return replace(uncommitted)
+
         record = self._find_record(result_id)
         is_recorded_end = record and record.times[-1]
         older = None if is_recorded_end else self._older.load(result_id)
@@ -94,6 +95,29 @@ class Backend(_BaseBackend):  # type: ignore[misc]
         if not record:
             raise import_module(f"{_package}.exceptions").TaskResultDoesNotExist(result_id)
         return self._from_record(result_id, record)
+
+    def _declare(self, name: str) -> None:
+        if name not in self._tasks._by_name:
+            retry_on = (Unreachable, Unknown, self._retry_on)
+            self._tasks.task(name=name, retry_on=retry_on, keep_result=self._keep_result)(self._run)
+
+    def _submit(self, sender: Sender[...], result: Any) -> Any:
+        """Returns the result with its ID."""
+        parcel = sender._parcel(_as_json(result.args), _as_json(result.kwargs), needs_id=True)
+        result = replace(result, id=parcel.message.id)
+        transactions = [] if self._tasks._is_local else open_transactions()
+        if not transactions:
+            sender._submit(parcel)
+            return result
+
+        engine = self._tasks.queue._session.url
+        if shared := next((it for it in transactions if reaches_workers(it, engine)), None):
+            sender._transaction = shared
+            sender._submit(parcel)
+            shared.on_commit(Uncommitted(result, None))
+        else:
+            transactions[0].on_commit(Uncommitted(result, partial(sender._submit, parcel)))
+        return result
 
     @property
     def _older(self) -> "_OlderResults":
@@ -134,7 +158,11 @@ class Backend(_BaseBackend):  # type: ignore[misc]
 
     def _run(self, /, *args: Any, **kwargs: Any) -> Any:
         attempt = current()
-        task = import_string(attempt.task)
+        if (task := _import_task(attempt.task)) is None:
+            reason = f"{_althing.UNKNOWN_TASK_REASON} `{attempt.task}`"
+            log.warning("%s; it waits for another worker", reason)
+            return attempt.postpone(reason, delay=_UNKNOWN_TASK_DELAY)
+
         record = self._find_record(attempt.id)
         if record:
             result = self._from_record(attempt.id, record)
@@ -145,7 +173,7 @@ class Backend(_BaseBackend):  # type: ignore[misc]
         _signals.task_started.send(type(self), task_result=result)
         context = [_base.TaskContext(task_result=result)] if task.takes_context else []
         try:
-            value = _base.normalize_json(task.call(*context, *args, **kwargs))
+            value = _as_json(_base.normalize_json(task.call(*context, *args, **kwargs)))
         except BaseException as error:
             if attempt.is_final(error):
                 path = f"{type(error).__module__}.{type(error).__qualname__}"
@@ -212,6 +240,25 @@ class _OlderResults:
         reason = "the task was cancelled, or has killed its process in each attempt"
         errors = [*result.errors, _task_error(reason, None, None)]
         return replace(result, status=_Status.FAILED, errors=errors)
+
+
+def _import_task(path: str) -> Any:
+    """Returns `None` if the code has no such task. A module with a fault raises its exception."""
+    module, _, name = path.rpartition(".")
+    try:
+        task = getattr(import_module(module), name, None)
+    except ModuleNotFoundError as error:
+        if not path.startswith(f"{error.name}."):
+            raise
+        return None
+
+    packages = (sys.modules.get(f"{it}.base") for it in ("django.tasks", "django_tasks"))
+    return task if any(base and isinstance(task, base.Task) for base in packages) else None
+
+
+def _as_json(value: Any) -> Any:
+    """Django promises what JSON makes of a value, such as a text for the key `1`."""
+    return json.loads(json.dumps(value))
 
 
 def _queue_for(name: str, priority: int) -> str:
