@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::command::{may_skip, nice, succeeds, target_dir, without_package_variables};
-use crate::install::from_pypi;
+use crate::install::{from_conda, from_pypi};
 use crate::notices;
 
 /// The packages that check, build and test the wheel.
@@ -93,6 +93,16 @@ pub(crate) fn release(root: &Path) -> Result<bool> {
 /// Installs the tools that check, build and test the package, unless they are there.
 pub(crate) fn install_tools(root: &Path) -> Result<PathBuf> {
     install(root, "tools", &TOOLS)
+}
+
+/// Makes `folder` an environment with the tools and the newest Python of conda-forge.
+pub(crate) fn install_tools_on_newest_python(folder: &Path) -> Result<()> {
+    from_conda(folder, &["python", "pip"])?;
+
+    // uWSGI links against a library that conda-forge adds only months after a release.
+    let tools = TOOLS.iter().filter(|tool| !tool.starts_with("uwsgi"));
+    let mut pip = Command::new(folder.join("bin/python"));
+    run(pip.args(["-m", "pip", "install", "--quiet", "--root-user-action=ignore"]).args(tools))
 }
 
 /// Installs Zig and `cargo-zigbuild`, unless they are there.
@@ -220,7 +230,7 @@ fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn only_entry(folder: &Path) -> Result<PathBuf> {
+fn only_entry(folder: &Path) -> Result<PathBuf> {
     let entry = folder.read_dir()?.next();
     Ok(entry.with_context(|| format!("{} is empty", folder.display()))??.path())
 }

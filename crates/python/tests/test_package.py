@@ -12,6 +12,7 @@ import pytest
 
 import althing
 import servers
+import typed
 from althing import aio, gossip
 from althing.aio import gossip as aio_gossip
 from servers import COMMAND
@@ -70,6 +71,28 @@ def test_the_stubs_match_the_module(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "mypy.stubtest", "althing._althing"]
     ran = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
     assert ran.returncode == 0, ran.stdout + ran.stderr
+
+
+def test_pyright_knows_the_result_of_a_task(tmp_path: Path) -> None:
+    program = servers.folder_of("pyright") / "node_modules/pyright/index.js"
+    (tmp_path / "typed.py").write_text(Path(typed.__file__).read_text())
+    command = [servers.folder_of("nodejs") / "node", program, "--pythonpath", sys.executable]
+    ran = subprocess.run([*map(str, command), "typed.py"], cwd=tmp_path, capture_output=True)
+    assert ran.stdout.startswith(b"0 errors"), ran.stdout.decode()
+
+
+def test_an_annotation_can_name_what_only_a_type_checker_imports(tmp_path: Path) -> None:
+    source = """if True:
+        from althing.tasks import Tasks
+        Tasks.eager = True
+        @Tasks("annotated").task(name="total", keep_result=60)
+        def total(amounts: Sequence[Later]) -> Later:
+            return sum(amounts)
+        print(total.submit([1, 2]).result())
+    """
+    (tmp_path / "althing").symlink_to(Path(althing.__file__).parent)
+    command = [str(servers.folder_of("python314") / "python"), "-B", "-c", source]
+    assert subprocess.check_output(command, cwd=tmp_path, timeout=TIMEOUT) == b"3\n"
 
 
 @pytest.mark.parametrize("name", aio.__all__ + gossip.__all__)

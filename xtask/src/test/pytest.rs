@@ -5,23 +5,25 @@ use std::path::Path;
 use std::process::Command;
 
 use althing_testbed::clean_command;
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 use super::job::Job;
 use super::program::Build;
 use super::tally::Tally;
 use crate::command::{run_quietly, target_dir};
 use crate::cost::timed;
-use crate::python::{self, only_entry};
-use crate::size;
+use crate::{python, size};
 
 /// The needs of some of these tests. `crates/python/tests/servers.py` skips those that lack one.
-pub(super) const SERVERS: [&str; 10] = [
+pub(super) const SERVERS: [&str; 13] = [
     "curl",
     "etcdctl",
     "mariadb",
     "nats",
+    "nodejs",
     "postgres",
+    "pyright",
+    "python314",
     "rabbitmq",
     "redis",
     "slurm",
@@ -44,6 +46,17 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
             python::build_debug(build.root, &tools, build.features().unwrap_or_default())
         }
     })?;
+
+    // An ordinary run has the system's Python, which is as a rule the oldest that is supported.
+    let newest = tempfile::tempdir().context("cannot create a temporary folder")?;
+    let tools = if is_soak {
+        let environment = newest.path().join("python");
+        python::install_tools_on_newest_python(&environment)?;
+        environment
+    } else {
+        tools
+    };
+
     let folder = tempfile::tempdir().context("cannot create a temporary folder")?;
     let python = folder.path().join("bin/python");
     run_quietly(Command::new(tools.join("bin/python")).args(["-m", "venv"]).arg(folder.path()))?;
@@ -53,9 +66,8 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
     }
 
     // The package itself needs nothing else. The tests find pytest and celery among the tools.
-    let packages = |environment: &Path| only_entry(&environment.join("lib"));
-    let link = packages(&tools)?.join("site-packages").into_os_string().into_encoded_bytes();
-    fs::write(packages(folder.path())?.join("site-packages/tools.pth"), link)?;
+    let link = site_packages(&tools.join("bin/python"))?;
+    fs::write(Path::new(&site_packages(&python)?).join("tools.pth"), link)?;
 
     let mut pytest = clean_command(python);
     pytest.args(["-m", "pytest", "-p", "no:cacheprovider", "--color=no", "-r", "N"]);
@@ -72,4 +84,11 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
     // This leaves out Rust's tools.
     pytest.env("PATH", "/usr/local/bin:/usr/bin:/bin");
     job.run_command(pytest, is_soak, tally)
+}
+
+fn site_packages(python: &Path) -> Result<String> {
+    let code = "import sysconfig; print(sysconfig.get_path('purelib'), end='')";
+    let output = Command::new(python).args(["-c", code]).output().context("cannot run Python")?;
+    ensure!(output.status.success(), "{} names no folder for packages", python.display());
+    Ok(String::from_utf8(output.stdout)?)
 }

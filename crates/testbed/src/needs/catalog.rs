@@ -52,6 +52,9 @@ pub const EVERYDAY: &[Need] = &[
     new("mysql", "mysqld", Conda(&["mysql-server=9.6"])),
     new("rabbitmq", "rabbitmq-server", Conda(&["rabbitmq-server=4.2"])),
     new("node-clients", "node_modules", Npm(&["etcd3@1.1.2"])).on(&["nodejs"]),
+    new("pyright", "node_modules", Npm(&["pyright@1.1.414"])).on(&["nodejs"]),
+    // The first that evaluates annotations late.
+    new("python314", "python", Conda(&["python=3.14"])),
     new("python-clients", "python", PyPi(&PYTHON_CLIENTS)),
     new("etcd-3.7", "etcd", Go("v3.7.4", &ETCD_MODULES)),
     // A current NATS replicates its deliveries, unlike 2.10.
