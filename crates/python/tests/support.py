@@ -97,7 +97,9 @@ def script(source: str, url: str, name: str) -> AbstractContextManager[subproces
     """Runs Python code that has `althing`, `aio`, `asyncio`, `os`, `sys`, `url` and `name`."""
     start = "import althing, asyncio, os, sys; from althing import aio; url, name = sys.argv[1:]\n"
     pipes: dict[str, Any] = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
-    command = [sys.executable, "-u", "-X", "dev", "-c", start + dedent(source), url, name]
+    # Since 3.12, Python warns of each fork beside another thread.
+    options = ["-u", "-X", "dev", "-W", "ignore:This process (pid=:DeprecationWarning"]
+    command = [sys.executable, *options, "-c", start + dedent(source), url, name]
     return running(command, cwd=TESTS, **pipes)
 
 

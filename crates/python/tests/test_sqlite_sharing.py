@@ -35,7 +35,7 @@ def elsewhere(file: Path, statement: str, timeout: float = TIMEOUT) -> str:
     """Returns the first row that another process gets, or its error."""
     source = """if True:
         import sqlite3, sys
-        database = sqlite3.connect(sys.argv[1], float(sys.argv[3]))
+        database = sqlite3.connect(sys.argv[1], timeout=float(sys.argv[3]))
         try:
             print(*database.execute(sys.argv[2]).fetchone() or [])
         except sqlite3.Error as error:

@@ -1,5 +1,6 @@
 """The key-value store."""
 
+import builtins
 from collections.abc import Iterator
 
 from . import _althing
@@ -36,10 +37,10 @@ class Keys:
         """Deletes a key if it exists. Returns false if it had another revision."""
         return self._native.write(key, None, if_revision, None).wait() is not None
 
-    def watch(self, prefix: str = "") -> Iterator[list[Change]]:
+    def watch(self, prefix: str = "") -> Iterator[builtins.list[Change]]:
         """Yields the existing keys under `prefix`, and then their changes."""
         return iterate(self._native.watch(prefix), self._session)
 
-    def list(self, prefix: str = "") -> list[Entry]:
+    def list(self, prefix: str = "") -> builtins.list[Entry]:
         """Returns the entries whose keys start with `prefix`, sorted by key."""
         return self._native.entries(prefix).wait()

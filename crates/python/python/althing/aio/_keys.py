@@ -1,5 +1,6 @@
 """The key-value store."""
 
+import builtins
 from collections.abc import AsyncIterator
 
 from .. import _althing
@@ -34,10 +35,10 @@ class Keys:
         """Deletes a key if it exists. Returns false if it had another revision."""
         return await _loop.wait(self._native.write(key, None, if_revision, None)) is not None
 
-    def watch(self, prefix: str = "") -> AsyncIterator[list[Change]]:
+    def watch(self, prefix: str = "") -> AsyncIterator[builtins.list[Change]]:
         """Yields the existing keys under `prefix`, and then their changes."""
         return _loop.iterate(self._native.watch(prefix), self._session)
 
-    async def list(self, prefix: str = "") -> list[Entry]:
+    async def list(self, prefix: str = "") -> builtins.list[Entry]:
         """Returns the entries whose keys start with `prefix`, sorted by key."""
         return await _loop.wait(self._native.entries(prefix))
