@@ -5,6 +5,7 @@ use std::time::Duration;
 use althing::health::{Health, Problem, Scope, Severity};
 use althing::queue::{ConsumerBuilder, Message, Policy};
 use althing::schedule::{Cron, Missed};
+use althing::services::{Action, Coordinator, Plan};
 use althing::work::{Failure, Worker};
 use althing::{Althing, Queue};
 use tokio::time::sleep;
@@ -194,4 +195,22 @@ async fn a_skipped_tick_is_named_until_it_is_triggered() {
     site.althing.trigger_schedule("report").await.expect("it exists");
     sleep(MINUTE).await;
     site.expect(None).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_coordinator_that_takes_no_turns_is_named() {
+    let site = Site::new("stalled").await;
+    let worker = Worker::new(1);
+    let consumer = site.queue.consumer().start().await.expect("it starts");
+    tokio::spawn(worker.consume(consumer).run(|_| std::future::pending::<Result<(), Failure>>()));
+    site.send(1, Message::new("takes the only slot")).await;
+    sleep(SECOND).await;
+
+    let plan = Plan::new().step(Action::new("wait:1s"));
+    Coordinator::new(&site.althing).start("order", plan).await.expect("it is stored");
+    let coordinator = Coordinator::new(&site.althing);
+    tokio::spawn(async move { coordinator.run_on(worker, Coordinator::RETENTION).await });
+    sleep(2 * MINUTE).await;
+
+    site.expect(Some((Problem::CoordinatorStalled, "slots are taken"))).await;
 }

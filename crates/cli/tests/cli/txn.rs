@@ -306,6 +306,23 @@ pub(crate) mod protocol {
     include!("../../generated/althing.transactions.v1.rs");
 }
 
+async fn grpc_client(
+    address: &str,
+) -> protocol::transactions_client::TransactionsClient<tonic::transport::Channel> {
+    let began = Instant::now();
+    loop {
+        match protocol::transactions_client::TransactionsClient::connect(format!(
+            "http://{address}"
+        ))
+        .await
+        {
+            Ok(client) => return client,
+            Err(error) => assert!(began.elapsed() < TEST_TIMEOUT, "{error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn sagas_and_reservations_work_over_grpc() {
     let (service, ledger) = service().await;
@@ -313,14 +330,7 @@ async fn sagas_and_reservations_work_over_grpc() {
     let engine = format!("sqlite:{}", folder.path().join("transactions.db").display());
     let coordinator = coordinator(folder.path(), &engine, 0);
     let began = Instant::now();
-    let mut client = loop {
-        let address = format!("http://{}", coordinator.address());
-        match protocol::transactions_client::TransactionsClient::connect(address).await {
-            Ok(client) => break client,
-            Err(error) => assert!(began.elapsed() < TEST_TIMEOUT, "{error}"),
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    };
+    let mut client = grpc_client(coordinator.address()).await;
     let name = |id: &str| protocol::Name { id: id.to_owned() };
     let step = |after: &[u32]| protocol::Step {
         r#do: format!("{service}/yes"),
@@ -368,6 +378,19 @@ async fn sagas_and_reservations_work_over_grpc() {
     assert_eq!(ledger.lock().expect("no panic").done.len(), 4);
     client.forget(name("order")).await.expect("it has ended");
     client.get(name("order")).await.expect_err("it is forgotten");
+
+    let settings = protocol::Settings { callback_seconds: Some(1000.0), ..Default::default() };
+    let pay =
+        protocol::Step { r#do: "task:bank/pay".into(), settings: Some(settings), ..step(&[]) };
+    let saga =
+        protocol::SubmitRequest { id: "paid".into(), steps: vec![pay], ..Default::default() };
+    client.submit(saga).await.expect("the saga is accepted");
+    let answer = protocol::AnswerRequest { key: "paid/0/do".into(), ..Default::default() };
+    client.answer(answer.clone()).await.expect("the call is due");
+    assert_eq!(client.get(name("paid")).await.expect("it exists").into_inner().state, "done");
+    let refusal = protocol::AnswerRequest { refusal: Some("declined".into()), ..answer };
+    let late = client.answer(refusal).await.expect_err("it has another answer");
+    assert_eq!(late.code(), tonic::Code::FailedPrecondition);
 }
 
 #[tokio::test(flavor = "multi_thread")]
