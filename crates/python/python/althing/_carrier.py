@@ -32,7 +32,8 @@ class Request(NamedTuple):
     kwargs: dict[str, Any]
     batch: dict[object, Any] | None = None
     """Room for what the calls of one `map` share, if no value changes between them."""
-    continues_map: bool = False
+    position: int | None = None
+    """That within its `map`."""
 
 
 class Result(NamedTuple):
@@ -63,6 +64,9 @@ class Carrier(Protocol):
     def pack(self, request: Request) -> Packed: ...
 
     def result(self, output: str | None) -> Result: ...
+
+    def is_current(self, output: str) -> bool:
+        """Returns whether the output of an earlier run can serve an equal call."""
 
     def exception(self, output: str | None, reason: str) -> BaseException: ...
 

@@ -238,7 +238,7 @@ class Jobs(Executor):
         self, function: Function, rows: Iterable[tuple[Any, ...]], batch: dict[object, Any] | None
     ) -> Iterator[CallFuture]:
         for position, args in enumerate(rows):
-            yield self._submit(Request(function, args, {}, batch, position > 0))
+            yield self._submit(Request(function, args, {}, batch, position))
 
     def _submit(self, request: Request) -> CallFuture:
         while not (future := self._open_run().submit(request)):

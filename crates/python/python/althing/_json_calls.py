@@ -43,6 +43,9 @@ class JsonCalls:
     def result(self, output: str | None) -> Result:
         return Result(_codec.decode(output or "null"))
 
+    def is_current(self, output: str) -> bool:
+        return True
+
     def exception(self, output: str | None, reason: str) -> BaseException:
         return failure(reason, output)
 

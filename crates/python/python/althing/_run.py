@@ -200,7 +200,9 @@ class Run:
         while kept and (outputs := kept.get(call.key())):
             # A result that cannot be read any more is computed again.
             with suppress(Exception):
-                result = self.carrier.result(outputs.popleft())
+                if not self.carrier.is_current(output := outputs.popleft()):
+                    continue
+                result = self.carrier.result(output)
                 if not self._has_reused:
                     count = 1 + sum(map(len, kept.values()))
                     log.warning(

@@ -23,6 +23,7 @@ from .machines import INTERPRETER, Plan, address, agent_command
 from .parcels import Packer, Parcel, Pickler, ValuePickler, unpack
 from .program import Program, Snapshot
 from .resuming import Explainer, Key
+from .sources import first_changed
 
 
 class WorkerTraceback(Exception):
@@ -48,7 +49,7 @@ class PickledCalls:
         self._initializer = settings.initializer and Initializer(
             self._folder, *settings.initializer
         )
-        self._program = Program(self._folder, self._initializer)
+        self._program = Program(self._folder, self._initializer, settings.resumes)
         self._tenure = tenure
         self._explainer = Explainer(settings.name, self._kept, tenure.kept) if self._kept else None
         self._differences: set[str] = set()
@@ -57,7 +58,7 @@ class PickledCalls:
         )
 
     def pack(self, request: Request) -> "_Call":
-        function, args, kwargs, batch, continues_map = request
+        function, args, kwargs, batch, position = request
         if batch is None:
             start = self._start(function)
             packer = start.packer
@@ -73,11 +74,21 @@ class PickledCalls:
         rest = (function if start.packer.pickler.needs else None, args, kwargs)
         fingerprints = (start.fingerprint, fingerprint(rest) if self._kept else b"")
         codes = start.packer.pickler.codes | packer.pickler.codes
-        program = self._program.snapshot(codes, continues_map)
+        program = self._program.snapshot(codes, position)
         return _Call(self._pool, packer, program, fingerprints, self._explainer)
 
     def scatter(self, value: object) -> Result:
-        return Result(value, Packer(self._folder, ValuePickler).add([value]))
+        packer = Packer(self._folder, ValuePickler)
+        packer.add([value])
+        if self._initializer:
+            add_scopes(packer)
+        return Result(value, packer.parcel)
+
+    def is_current(self, output: str) -> bool:
+        changed = first_changed(json.loads(json.loads(output)["text"]).get("sources", {}))
+        if changed and self._explainer:
+            self._explainer.note_changed_file(changed)
+        return not changed
 
     def result(self, output: str | None) -> Result:
         parcel = self._receive(output or "")
@@ -120,6 +131,7 @@ class PickledCalls:
     def _receive(self, output: str) -> Parcel:
         received = json.loads(output)
         layout = json.loads(received["text"])
+        layout.pop("sources", None)
         for difference in set(layout.pop("differences", ())) - self._differences:
             self._differences.add(difference)
             log.warning("%s, so results can differ", difference)

@@ -16,16 +16,23 @@ _CODE_FIELDS = (
 )
 
 
-def fingerprint(value: object) -> bytes:
+def fingerprint(value: object, ignored: object = None) -> bytes:
     """Different values have different fingerprints. Equal ones have the same, as a rule."""
     digest = hashlib.sha256()
-    _Describer(SimpleNamespace(write=digest.update)).dump(value)
+    describer = _Describer(SimpleNamespace(write=digest.update))
+    describer.ignored = ignored
+    describer.dump(value)
     return digest.digest()
 
 
 class _Describer(Pickler):
+    ignored: object
+    """A part of the value whose contents do not count."""
+
     def persistent_id(self, value: Any) -> object:
         kind = type(value)
+        if value is self.ignored and value is not None:
+            return b"ignored"
         if kind is str:
             # Whether two equal texts are one object does not count.
             return b"class" if value in CLASS_BY_ID else b"=" + value.encode(errors="surrogatepass")

@@ -17,6 +17,7 @@ from types import CodeType, ModuleType
 from typing import Any
 
 from .._version import loaded_variables
+from .constants import assign
 from .modules import version_of
 from .parcels import Layout
 from .variables import differing, digests_of
@@ -29,10 +30,11 @@ class Importer(MetaPathFinder):
 
     def __init__(self) -> None:
         self.initializer: list[Layout] | None = None
+        self.resumes = False
         self._file = ""
         self._generation: int | None = None
         self._home = self._working_folder = os.getcwd()
-        self._modules: dict[str, list[Any]] = {}
+        self.modules: dict[str, list[Any]] = {}
         self._packages: set[str] = set()
         self._served: dict[str, list[Any]] = {}
         self._variables: dict[str, dict[str, str]] = {}
@@ -63,11 +65,12 @@ class Importer(MetaPathFinder):
 
     def _load(self, program: dict[str, Any]) -> None:
         self.initializer = program["initializer"]
+        self.resumes = program["resumes"]
         self._generation = program["generation"]
-        self._modules = program["modules"]
+        self.modules = program["modules"]
         self._packages = {
             name.rsplit(".", cuts)[0]
-            for name in self._modules
+            for name in self.modules
             for cuts in range(1, name.count(".") + 1)
         }
         self._unchecked_variables = program["variables"]
@@ -105,13 +108,13 @@ class Importer(MetaPathFinder):
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        if name not in self._modules and name not in self._packages:
+        if name not in self.modules and name not in self._packages:
             return None
         others = (it.find_spec(name, path) for it in sys.meta_path if it is not self)
         own = next(filter(None, others), None)
-        if name not in self._modules:
+        if name not in self.modules:
             return own or ModuleSpec(name, None, is_package=True)
-        file, text, constants = self._served[name] = self._modules[name]
+        file, text, constants = self._served[name] = self.modules[name]
         if own and own.origin and Path(own.origin).name == Path(file).name:
             file = own.origin
         return spec_from_file_location(name, file, loader=_Loader(name, file, text, constants))
@@ -126,7 +129,7 @@ class _Loader(SourceFileLoader):
     def exec_module(self, module: ModuleType) -> None:
         super().exec_module(module)
         for name, pickled in self._constants.items():
-            setattr(module, name, pickle.loads(b64decode(pickled)))
+            assign(vars(module), name, pickle.loads(b64decode(pickled)))
 
     def get_code(self, fullname: str) -> CodeType:
         linecache.cache[self.path] = (0, None, self._text.splitlines(keepends=True), self.path)

@@ -5,12 +5,15 @@ of the initializer in place of their own, and a change of one starts new process
 """
 
 import hashlib
-from types import CodeType
+from collections.abc import Collection
+from functools import partial
+from importlib import import_module
+from types import CodeType, FunctionType
 from typing import Any
 
 from .._callables import finished, require_plain
 from .._carrier import Function
-from .._version import Variables
+from .._version import Variables, loaded_variables
 from . import parcels
 from .files import File, Folder
 from .fingerprint import fingerprint
@@ -29,6 +32,7 @@ class Initializer:
 
     def follow_changes(self) -> bool:
         """Packs it again if a variable that it uses has changed. Returns whether one has."""
+        self._function = _latest(self._function)
         present = fingerprint(self._function)
         if present == self._fingerprints[0]:
             return False
@@ -62,12 +66,19 @@ class Initialized:
         self._function = function
         self._args = args
 
-    def run(self) -> None:
+    def run(self, modules: Collection[str]) -> None:
+        """`modules` are those of the program."""
         try:
             finished(self._function(*self._args))
         except BaseException as error:
             error.add_note("The initializer has failed, so the call has not started.")
             raise
+
+        # A function from before a reload has travelled with a copy of its module's variables.
+        for name, scope in self._scopes.items():
+            if name in modules:
+                own = {key: it for key, it in scope.items() if not key.startswith("__")}
+                vars(import_module(name)).update(own)
 
     def share_with(self, scopes: list[Variables]) -> None:
         for scope in scopes:
@@ -77,3 +88,15 @@ class Initialized:
 def add_scopes(packer: Packer) -> None:
     """Adds the variables of the functions that travel with their code, as the last value."""
     packer.add([list(packer.pickler.globals_ref.values())])
+
+
+def _latest(function: Function) -> Function:
+    """Returns the function that a reload has put in the place of this one."""
+    if type(function) is partial:
+        return partial(_latest(function.func), *function.args, **function.keywords)
+    if type(function) is not FunctionType or function.__module__ == "__main__":
+        return function
+
+    latest = loaded_variables(function.__module__).get(function.__qualname__)
+    is_successor = type(latest) is FunctionType and latest.__qualname__ == function.__qualname__
+    return latest if latest and is_successor else function

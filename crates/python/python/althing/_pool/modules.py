@@ -10,14 +10,14 @@ import warnings
 from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import cache
 from pathlib import Path
 from types import CodeType
 
 from .._base import log
 from .._imports import file_of, imported_by
-from .._version import is_of_program, loaded_variables
-from .constants import constants_in, is_immutable
+from .._version import loaded_variables
+from .constants import constants_in, is_plain
+from .ownership import is_own
 
 # A later executor must not take a newer file for what this process has loaded.
 _recorded: dict[str, "Module"] = {}
@@ -51,7 +51,7 @@ class Module:
                 variables = {"__name__": name, "__file__": str(file_of(name))}
             path = Path(str(variables.get("__file__"))).absolute()
             is_source = path.suffix == ".py" and variables.get("__name__") == name
-            if is_source and is_of_program(variables, "__main__") and not _is_installed(name, path):
+            if is_source and is_own(variables):
                 known = _recorded.get(name)
                 if not (known and known.path == str(path) and known.is_current()):
                     _recorded[name] = cls(name, path)
@@ -82,9 +82,7 @@ class Module:
     def pickled_constants(self) -> dict[str, str]:
         variables = loaded_variables(self.name)
         values = ((name, variables[name]) for name in self.constants if name in variables)
-        return {
-            name: b64encode(pickle.dumps(it)).decode() for name, it in values if is_immutable(it)
-        }
+        return {name: b64encode(pickle.dumps(it)).decode() for name, it in values if is_plain(it)}
 
     def _has_constant(self, name: str, importers: frozenset[str]) -> bool:
         if name not in self._constants or self.name in importers:
@@ -126,17 +124,3 @@ def _autoreloaded(module: str) -> float | None:
         magics = sys.modules["IPython"].get_ipython().magics_manager.registry["AutoreloadMagics"]
         return float(magics._reloader.modules_mtimes[module])
     return None
-
-
-def _is_installed(module: str, path: Path) -> bool:
-    """Returns whether `pip install --target` has put it outside of `site-packages`."""
-    root = path
-    for _ in range(module.count(".") + (path.stem == "__init__")):
-        root = root.parent
-    return root.name in _installed_in(root.parent)
-
-
-@cache
-def _installed_in(folder: Path) -> set[str]:
-    lines = (line for it in folder.glob("*.dist-info/RECORD") for line in it.read_text().split())
-    return {line.partition(",")[0].partition("/")[0] for line in lines}

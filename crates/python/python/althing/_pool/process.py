@@ -7,7 +7,8 @@ import socket
 import struct
 import sys
 import traceback
-from contextlib import suppress
+from contextlib import nullcontext, suppress
+from itertools import chain
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -21,6 +22,7 @@ from .files import Folder
 from .importer import Importer
 from .initializer import Initialized
 from .parcels import Layout, Packer, Parcel, ResultPickler, unpack
+from .sources import Recorder
 
 # The lengths of the JSON and of a payload, which is empty here.
 _HEADER = struct.Struct(">II")
@@ -52,6 +54,7 @@ class Runner:
         self._folder = folder
         self._importer = Importer()
         self._initialized: Initialized | None = None
+        self._recorder: Recorder | None = None
         self._differences: list[str] = []
         self._process = os.getpid()
 
@@ -60,6 +63,8 @@ class Runner:
         try:
             if not self._importer.use(self._folder.path, call["program"]):
                 return None
+            if self._importer.resumes and not self._recorder:
+                self._recorder = Recorder()
             function, names, *values = self._unpack(call)
         except BaseException as error:
             return self._failure(error, is_lacking=isinstance(error, Exception))
@@ -87,13 +92,15 @@ class Runner:
 
         try:
             layouts = unpack(call["needs"], self._folder)[0] if "needs" in call else []
-            parcels.needed_results += [unpack(it, self._folder)[0] for it in layouts]
+            needed = [unpack(it, self._folder) for it in layouts]
+            parcels.needed_results += [result for result, *_ in needed]
             values = unpack(call, self._folder)
         finally:
             parcels.needed_results.clear()
 
         if self._initialized:
-            self._initialized.share_with(values.pop())
+            scattered = [scopes for _, *rest in needed for scopes in rest]
+            self._initialized.share_with([*chain(values.pop(), *scattered)])
         # The call can change the variables of a module.
         self._differences += self._importer.new_differences()
         return values
@@ -101,7 +108,8 @@ class Runner:
     def _initialize(self, layouts: list[Layout]) -> Initialized:
         initialized = Initialized(layouts, self._folder)
         self._differences += self._importer.new_differences()
-        initialized.run()
+        with self._recorder.initializing() if self._recorder else nullcontext():
+            initialized.run(self._importer.modules)
         return initialized
 
     def _pack(self, value: object) -> Parcel:
@@ -123,6 +131,8 @@ class Runner:
         if differences := self._differences + self._importer.new_differences():
             parcel.layout["differences"] = differences
             self._differences = []
+        if self._recorder and self._recorder.sources:
+            parcel.layout["sources"] = self._recorder.sources.copy()
         files = [it.path.name for it in parcel.files]
         return {"parcel": {"text": json.dumps(parcel.layout), "files": files}, "is_lacking": False}
 

@@ -10,6 +10,7 @@ import json
 import math
 import operator
 import os
+import pickle
 import sys
 import time
 from collections.abc import Iterable
@@ -17,6 +18,7 @@ from types import CodeType
 from typing import Any, NamedTuple
 
 from .._version import Variables, loaded_variables
+from .constants import is_plain
 from .files import File, Folder
 from .initializer import Initializer
 from .machines import VERSION
@@ -25,6 +27,8 @@ from .variables import digests_of
 
 # A look that has taken one second is repeated after this many.
 _LOOK_PAUSE = 100
+# Each `map` starts with a look, unless one takes longer than these seconds.
+_MAP_LOOK_MAX = 0.01
 # A person's edit is never that fast, and a loop of small calls stays cheap.
 _FILES_PAUSE_MAX = 0.02
 
@@ -40,8 +44,9 @@ class Snapshot(NamedTuple):
 class Program:
     """Follows the imports and reloads of this process."""
 
-    def __init__(self, folder: Folder, initializer: Initializer | None) -> None:
+    def __init__(self, folder: Folder, initializer: Initializer | None, resumes: bool) -> None:
         self._folder = folder
+        self._resumes = resumes
         self._initializer = initializer
         self._generation = 0
         self._modules: dict[str, Module] = {}
@@ -56,9 +61,9 @@ class Program:
         self._state: object = None
         self._description: dict[str, Any] = {}
 
-    def snapshot(self, codes: set[CodeType], continues_map: bool) -> Snapshot:
-        """`codes` is the code within a call. The calls of one `map` see no edit."""
-        has_changed = not continues_map and self._notice_changes()
+    def snapshot(self, codes: set[CodeType], position: int | None) -> Snapshot:
+        """Takes the code within a call, and its position in a `map`, whose calls see no edit."""
+        has_changed = not position and self._notice_changes(starts_map=position == 0)
         for code in (codes | self._initializer.codes if self._initializer else codes) - self._codes:
             self._codes.add(code)
             self._imported.update(imports_of(code))
@@ -72,14 +77,15 @@ class Program:
     def _present_state(self) -> object:
         return len(sys.modules), len(self._imported), os.getcwd(), *sys.path
 
-    def _notice_changes(self) -> bool:
+    def _notice_changes(self, starts_map: bool) -> bool:
+        now = time.monotonic() + (_MAP_LOOK_MAX * _LOOK_PAUSE if starts_map else 0)
         is_rebound = not self._own_bindings.are_kept()
-        is_new = (is_rebound or time.monotonic() > self._files_due) and self._forget_replaced()
+        is_new = (is_rebound or now > self._files_due) and self._forget_replaced()
         if self._initializer and self._initializer.follow_changes():
             is_new = True
         self._generation += is_new
 
-        is_due = is_new or is_rebound or time.monotonic() > self._variables_due
+        is_due = is_new or is_rebound or now > self._variables_due
         return (is_due and self._read_variables()) or is_new or is_rebound
 
     def _forget_replaced(self) -> bool:
@@ -135,6 +141,7 @@ class Program:
             "modules": modules,
             "path": list(paths),
             "python": sys.executable,
+            "resumes": self._resumes,
             "variables": self._variables,
             "versions": {name: version for name in packages if (version := version_of(name))},
         }
@@ -158,23 +165,32 @@ class Program:
 
 
 class _Bindings:
-    """Tells fast whether some names still have the same objects."""
+    """Tells fast whether some names still have the same objects, and these the same items."""
 
     def __init__(self, places: Iterable[tuple[Variables, str]]) -> None:
         listed = list(places)
         self._scopes = [scope for scope, _ in listed]
         self._names = [name for _, name in listed]
         self._values = list(map(dict.get, self._scopes, self._names))
+        containers = (it for it in self._values if type(it) in (dict, list, set, tuple))
+        self._containers = list(filter(is_plain, containers))
+        self._contents = pickle.dumps(self._containers)
 
     def are_kept(self) -> bool:
-        return all(map(operator.is_, map(dict.get, self._scopes, self._names), self._values))
+        if not all(map(operator.is_, map(dict.get, self._scopes, self._names), self._values)):
+            return False
+        try:
+            return not self._containers or pickle.dumps(self._containers) == self._contents
+        except Exception:
+            return False
 
 
 def _watched(modules: Iterable[Module]) -> Iterable[tuple[Variables, str]]:
     """A reload replaces `__spec__`."""
     for module in modules:
+        variables = loaded_variables(module.name)
         yield sys.modules, module.name
-        yield from ((loaded_variables(module.name), it) for it in ["__spec__", *module.constants])
+        yield from ((variables, it) for it in ["__spec__", *module.constants])
 
 
 def _end_of_pause(start: float) -> float:

@@ -55,9 +55,12 @@ class Explainer:
             self._compared.add((earlier.program, key.program))
             self._say(f"this has changed: {self._changes(earlier.program, program)}")
 
+    def note_changed_file(self, path: str) -> None:
+        self._say(f"this has changed: {path}")
+
     def note_end(self, unused: int) -> None:
         if unused and not self._reasons:
-            message = "`%s` has not used %d earlier results, because no call had their arguments"
+            message = "`%s` has not used %d earlier results, because no call was equal to theirs"
             log.warning(message, self._name, unused)
 
     def _changes(self, earlier: str, program: Snapshot) -> str:

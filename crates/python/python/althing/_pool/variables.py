@@ -6,14 +6,16 @@ Data and the module's own code count. An object that holds a resource has only i
 import dis
 import hashlib
 import marshal
+import os
 from collections import deque
 from contextlib import suppress
 from functools import lru_cache
 from types import CodeType, FunctionType, MappingProxyType
 from typing import Any
 
-from .._version import Variables, is_of_program, loaded_variables
+from .._version import Variables, loaded_variables
 from .fingerprint import fingerprint
+from .ownership import is_own
 
 SCALARS = frozenset([str, bytes, int, float, complex, bool, type(None)])
 # The packages whose objects are data, and have the same pickle in each process.
@@ -24,61 +26,53 @@ _NAMESPACES = frozenset(["argparse", "configparser", "types"])
 # The other instructions differ if a function is compiled apart from its module, as in IPython.
 _OPERATORS = {dis.opmap[it] for it in ("BINARY_OP", "COMPARE_OP", "CONTAINS_OP", "IS_OP")}
 _NUMBERS = {number for name, number in dis.opmap.items() if name == "LOAD_SMALL_INT"}
+# It equals nothing of another run.
+_UNREADABLE = os.urandom(8).hex()
 
 
 def digests_of(variables: Variables) -> dict[str, str]:
     """Returns a hash for each variable of a module."""
     digests = {}
+    reader = _Reader()
     for name, value in variables.copy().items():
-        # Another thread can change a value, and the pickle of one can fail.
-        with suppress(Exception):
-            if not name.startswith("__"):
-                digests[name] = _digest(value, str(variables.get("__name__")))
+        if name.startswith("__"):
+            continue
+        try:
+            digests[name] = reader.digest(value)
+        except Exception:
+            # Its pickle has failed, or it is too deep.
+            digests[name] = _UNREADABLE
+            reader = _Reader()
     return digests
 
 
 def differing(wanted: dict[str, str], own: dict[str, str]) -> list[str]:
     """Returns the variables that differ, apart from those that each process fills by itself."""
 
-    def is_cache(name: str) -> bool:
-        return wanted[name] in _EMPTY or (name.startswith("_") and own[name] in _BLANK)
+    def is_exempt(name: str) -> bool:
+        is_cache = wanted[name] in _EMPTY or (name.startswith("_") and own[name] in _BLANK)
+        return is_cache or own[name] == _UNREADABLE
 
-    return [it for it in wanted if own.get(it, wanted[it]) != wanted[it] and not is_cache(it)]
-
-
-def _digest(value: object, module: str) -> str:
-    reader = _Reader(module)
-    reader.read(value)
-    return reader.digest.hexdigest()[:16]
+    return [it for it in wanted if own.get(it, wanted[it]) != wanted[it] and not is_exempt(it)]
 
 
 class _Reader:
     """It asks only the class of a value, because `isinstance` would wake a lazy object."""
 
-    def __init__(self, module: str) -> None:
-        self.digest = hashlib.sha256()
-        self._module = module
-        self._enclosing: set[int] = set()
+    def __init__(self) -> None:
+        self._known: dict[int, tuple[object, str]] = {}
+        """Each object is read once, however many others refer to it."""
 
-    def read(self, value: Any) -> None:
+    def digest(self, value: Any) -> str:
         if type(value) in SCALARS:
-            self._add(value)
-        elif id(value) not in self._enclosing:
-            self._enclosing.add(id(value))
-            self._add(type(value).__qualname__)
-            self._read_all(self._parts_of(value))
-            self._enclosing.remove(id(value))
-
-    def _read_all(self, parts: list[Any]) -> None:
-        if SCALARS.issuperset(map(type, parts)):
-            return self._add(parts)
-        self._add(len(parts))
-        for part in parts:
-            self.read(part)
-
-    def _add(self, plain: Any) -> None:
-        # Later versions of the format show which objects are shared.
-        self.digest.update(marshal.dumps(plain, 2))
+            return _hash(value)
+        if id(value) not in self._known:
+            self._known[id(value)] = value, "enclosing"
+            parts = self._parts_of(value)
+            if not SCALARS.issuperset(map(type, parts)):
+                parts = [it if type(it) in SCALARS else [self.digest(it)] for it in parts]
+            self._known[id(value)] = value, _hash([type(value).__qualname__, parts])
+        return self._known[id(value)][1]
 
     def _parts_of(self, value: Any) -> list[Any]:
         kind = type(value)
@@ -87,7 +81,7 @@ class _Reader:
         if issubclass(kind, list | tuple | deque):
             return list(value)
         if issubclass(kind, set | frozenset):
-            return sorted(_digest(item, self._module) for item in value)
+            return sorted(map(self.digest, value))
         if kind is MappingProxyType:
             return [*value.keys(), *value.values()]
         if issubclass(kind, FunctionType | CodeType | type | property | staticmethod | classmethod):
@@ -103,7 +97,7 @@ class _Reader:
             return [value.fget, value.fset]
         if isinstance(value, staticmethod | classmethod):
             return [value.__func__]
-        if value.__module__ != self._module:
+        if not _is_own(str(value.__module__)):
             return [value.__module__, value.__qualname__]
         if isinstance(value, FunctionType):
             wrapped = vars(value).get("__wrapped__")
@@ -120,7 +114,7 @@ def _data_of(value: Any) -> list[Any]:
         return [str(value.filename), value.shape]
     # The state of a random generator is no setting.
     if package in _PICKLED and not kind.__module__.startswith("numpy.random"):
-        return [fingerprint(value)]
+        return [fingerprint(value, loaded_variables("numpy.random.mtrand").get("_rand"))]
     for base in (str, bytes, int, float, range):
         if issubclass(kind, base):
             return [base.__repr__(value)]
@@ -136,9 +130,13 @@ def _data_of(value: Any) -> list[Any]:
 
 @lru_cache(1000)
 def _is_own(module: str) -> bool:
-    variables = loaded_variables(module)
-    return "__file__" in variables and is_of_program(variables, "__main__")
+    return is_own(loaded_variables(module))
 
 
-_EMPTY = {_digest(it, "") for it in (None, dict[str, str](), list[str](), set[str]())}
-_BLANK = _EMPTY | {_digest(it, "") for it in (False, 0)}
+def _hash(plain: Any) -> str:
+    # Later versions of the format show which objects are shared.
+    return hashlib.sha256(marshal.dumps(plain, 2)).hexdigest()[:16]
+
+
+_EMPTY = {_Reader().digest(it) for it in (None, dict[str, str](), list[str](), set[str]())}
+_BLANK = _EMPTY | {_Reader().digest(it) for it in (False, 0)}
