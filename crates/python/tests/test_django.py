@@ -191,6 +191,58 @@ def test_enqueue_follows_the_transaction(
         assert notes(1) == ["committed True"]
 
 
+@pytest.mark.parametrize("database", ["sqlite", "apart"], indirect=True)
+def test_a_committed_task_has_a_result_before_any_worker_runs(
+    database: dict[str, object], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    script = """
+        import django, pytest
+        django.setup()
+        from django.db import connection, transaction
+        from shop import mail
+        with transaction.atomic():
+            id = mail.using(priority=3).enqueue("atomic").id
+        result = mail.get_result(id)
+        assert (result.status, result.args, result.task.priority) == ("READY", ["atomic"], 3)
+
+        transaction.set_autocommit(False)
+        if connection.settings_dict["NAME"] == "other.db":
+            with transaction.atomic(), pytest.warns(RuntimeWarning, match="before the commit"):
+                mail.enqueue("manual")
+        else:
+            mail.enqueue("undone")
+            transaction.rollback()
+            mail.enqueue("manual")
+        transaction.commit()
+    """
+    configure(monkeypatch, database, default=backend())
+    save("shop.py", "@task\ndef mail(word): note(word)", DJANGO_TASK)
+    run(script)
+    with worker(""):
+        assert sorted(notes(2)) == ["atomic", "manual"]
+
+
+def test_djangos_async_tasks_run_side_by_side(monkeypatch: pytest.MonkeyPatch) -> None:
+    source = """
+        import asyncio, sys
+        from django.contrib.contenttypes.models import ContentType
+        both = asyncio.Barrier(2)
+        @task
+        async def meet(fails):
+            await both.wait()
+            return 1 / (not fails)
+        def finished(task_result, **_):
+            note(task_result.status, ContentType.objects.exists())
+        signals = sys.modules[task.__module__.removesuffix("base") + "signals"]
+        signals.task_finished.connect(finished)
+    """
+    configure(monkeypatch, SQLITE, default=backend())
+    save("shop.py", source, DJANGO_TASK)
+    run("import django; django.setup(); from shop import *; meet.enqueue(0); meet.enqueue(1)")
+    with worker(""):
+        assert sorted(notes(2)) == ["FAILED True", "SUCCESSFUL True"]
+
+
 @pytest.mark.parametrize("database", ["postgres"], indirect=True)
 def test_each_async_attempt_has_its_own_connection(
     database: dict[str, object], monkeypatch: pytest.MonkeyPatch

@@ -31,13 +31,21 @@ class Uncommitted:
 
 
 def open_transactions() -> list[Any]:
-    """Returns the connections within `atomic`, the default first. That of a test never commits."""
+    """Returns the connections in a transaction, the default first. That of a test never commits."""
     found = [
         connection
         for connection in connections.all(initialized_only=True)
-        if not all(block._from_testcase for block in connection.atomic_blocks)
+        if is_manual(connection) or not all(it._from_testcase for it in connection.atomic_blocks)
     ]
     return sorted(found, key=lambda connection: connection.alias != DEFAULT_DB_ALIAS)
+
+
+def is_manual(connection: Any) -> bool:
+    """Returns whether the program itself commits. Django may then never call `on_commit`."""
+    if connection.in_atomic_block:
+        is_of_test = connection.atomic_blocks[0]._from_testcase
+        return not (connection.commit_on_exit or is_of_test)
+    return connection.connection is not None and not connection.autocommit
 
 
 def find_uncommitted(id: str) -> Any:

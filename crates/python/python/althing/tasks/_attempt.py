@@ -8,6 +8,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Literal
 
 from .. import _althing, _codec, _exact_json
+from .._alarm import REASON
 from .._base import DeliveryBase, QueueBase, printable
 from ..errors import InvalidInput, TimeLimitExceeded
 from ..records import Duration
@@ -59,6 +60,8 @@ class Attempt(DeliveryBase):
 
     _stalls: "Stalls | None" = None
     """Set by a worker."""
+    _is_on_loop = False
+    """Whether it has left its thread for the event loop."""
 
     def __init__(
         self,
@@ -113,6 +116,13 @@ class Attempt(DeliveryBase):
             return isinstance(error, Refused)
         retried = (Retry, TimeLimitExceeded, self._task._rules.retry_on)
         return self.is_last or isinstance(error, Refused) or not isinstance(error, retried)
+
+    def _interruption(self) -> BaseException | None:
+        """Returns the exception with which it must end, once its worker has decided that."""
+        ending = self._attempt.ending if isinstance(self._attempt, _althing.Attempt) else None
+        if ending is None:
+            return None
+        return TimeLimitExceeded(REASON) if ending == "time limit" else Interrupted(ending)
 
     def set_progress(self, progress: object) -> None:
         """Puts plain JSON into the record of the task or its flow, without waiting for that."""

@@ -108,6 +108,7 @@ class Invocation:
 
     async def _await(self, hooks: ExitStack, body: Coroutine[Any, Any, object] | None) -> None:
         attempt = self.attempt
+        attempt._is_on_loop = True
         try:
             async with AsyncExitStack() as stack:
                 stack.enter_context(hooks)

@@ -11,12 +11,9 @@ from functools import partial
 from typing import Any
 
 from .. import _althing
-from .._alarm import REASON
 from .._base import QueueBase
 from .._green import Hub
-from ..errors import TimeLimitExceeded
 from ..tasks import SoftTimeLimitExceeded, Task
-from ..tasks._attempt import Interrupted
 from ..tasks._calling import Invocation
 from ._process import Watchdog, end_forked_child
 from ._soft_limit import within_soft_limit
@@ -53,7 +50,7 @@ class Running(Invocation):
 
     def interrupt(self) -> None:
         """Ends the function if the attempt must end. On the function's thread, this raises."""
-        if (error := self._interruption()) is None:
+        if (error := self.attempt._interruption()) is None:
             return self._enforce_soft_limit()
         with self._mutex:
             if self._is_interrupted or self._has_ended:
@@ -102,7 +99,7 @@ class Running(Invocation):
         try:
             try:
                 self._throw = throw
-                if early := self._interruption():
+                if early := self.attempt._interruption():
                     raise early
                 yield
             finally:
@@ -111,7 +108,7 @@ class Running(Invocation):
                 with self._mutex:
                     self._throw = None
         except BaseException as error:
-            interruption = self._interruption()
+            interruption = self.attempt._interruption()
             if interruption is None:
                 raise
             if type(error) is not type(interruption):
@@ -120,14 +117,8 @@ class Running(Invocation):
             error.args = interruption.args
             raise
         # A task that has caught its interruption may have skipped its work.
-        if self._is_interrupted and (caught := self._interruption()):
+        if self._is_interrupted and (caught := self.attempt._interruption()):
             raise caught
-
-    def _interruption(self) -> BaseException | None:
-        ending = self.native.ending
-        if ending is None:
-            return None
-        return TimeLimitExceeded(REASON) if ending == "time limit" else Interrupted(ending)
 
     def _throw_into_greenlet(self, hub: Hub, greenlet: Any, error: BaseException) -> None:
         if hub.greenlet() is greenlet:

@@ -132,7 +132,13 @@ struct Sighting {
 
 pub(super) async fn status(target: &Target, task: &str, client: &Client) -> Result<Status, Error> {
     let Sighting { token, queue, place, record } = sight(target, task, client).await?;
-    let mut status = Status::of(&target.id, Some(task), record.as_ref());
+
+    // A task gets its record only when it leaves the outbox.
+    let first = match (&record, &queue) {
+        (None, Some(queue)) => first_record(&target.id, queue, &place),
+        _ => None,
+    };
+    let mut status = Status::of(&target.id, Some(task), record.as_ref().or(first.as_ref()));
     status.queue = status.queue.or(queue);
 
     let ending = record.as_ref().and_then(|record| record.ending.clone());
@@ -172,6 +178,12 @@ pub(super) async fn status(target: &Target, task: &str, client: &Client) -> Resu
             })
         }
     }
+}
+
+/// Returns the record with which the task in this place starts.
+fn first_record(id: &str, queue: &str, place: &Place) -> Option<Record> {
+    let envelope = Envelope::parse(place.body()?).ok()?;
+    Some(Record::of_task(queue, &Message::default().id(id), &envelope, envelope.record.as_ref()?))
 }
 
 /// A worker records a success before it completes the message, so this task has had none.
