@@ -215,6 +215,26 @@ def test_an_eager_task_can_cancel_its_subtask_but_not_wait_for_it() -> None:
     assert notes(2) == ["True True cancelled", "False False False"]
 
 
+@pytest.mark.parametrize("timeout", [None, 600])
+def test_a_process_at_its_limit_runs_the_task_that_one_of_its_own_waits_for(timeout: int) -> None:
+    source = f"""
+        import os
+        @tasks.task(keep_result=60)
+        def child(): return os.getpid()
+        @tasks.task(keep_result=60)
+        async def parent(): return await (await child.submit_async()).result_async({timeout})
+    """
+    script = """
+        from app import *
+        first = tasks.submitted(parent.submit().id).result()
+        assert {child.submit().result() for _ in range(2)} != {first}
+        assert tasks.submitted("none") is None
+    """
+    save("app.py", source)
+    with worker("app --max-tasks 1"):
+        run(script)
+
+
 def test_a_preloaded_worker_imports_its_application_once_for_each_slot() -> None:
     source = """
         import os, numpy.random

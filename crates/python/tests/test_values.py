@@ -148,3 +148,6 @@ def test_a_registered_type_travels_in_its_own_form() -> None:
         encode(Tip(Decimal(1)))
     with pytest.raises(InvalidInput, match="two types"):
         register_type(Tip, str, Tip, name="money")
+    register_type(Tip, lambda it: it, Tip)
+    with pytest.raises(TypeError, match="returns that class itself"):
+        encode(Tip(Decimal(1)))

@@ -69,6 +69,9 @@ def _split(value: object) -> tuple[Any, Node]:
 
 def _split_registered(value: object, conversion: Conversion) -> tuple[Any, Node]:
     encoded = conversion.encode(value)
+    if type(encoded) is type(value):
+        hint = "return another type, as `str.__str__` does"
+        raise TypeError(f"`encode` of `{conversion.name}` returns that class itself ({hint})")
     if type(value) is not conversion.kind:
         require_equal(value, lambda: conversion.decode(encoded))
 

@@ -137,6 +137,14 @@ class Tasks:
 
         return register if function is None else register(function)
 
+    def submitted(self, id: str) -> Submitted | None:
+        """Follows the task or the flow that has a record with this ID, whatever its name."""
+        names = [it.task for it in _althing.find_records(self._connection, id).wait()]
+        if len(names) > 1:
+            hint = "call `submitted` of the task, or `flow`"
+            raise InvalidInput(f"several tasks or flows have the ID `{id}` ({hint})")
+        return Submitted(self, id, names[0], self.queues, True) if names else None
+
     def flow(self, id: str) -> Submitted:
         """Follows the latest flow that was submitted with this ID, also in another process."""
         return Submitted._of(self, _althing.Tracker.of_flow(id), True, self.queues)

@@ -162,8 +162,10 @@ class _Wait:
         self._is_local = bool(attempt and attempt.is_local and submitted._tasks._is_local)
 
     def announced(self) -> AbstractContextManager[None]:
-        if not (self._attempt and self._stalls):
+        if not (self._attempt and self._attempt._stalls):
             return nullcontext()
+        if not self._stalls:
+            return self._attempt._stalls.waiting_for_a_time()
         return self._stalls.waiting(self._attempt, self._submitted._queues)
 
     @contextmanager

@@ -36,6 +36,7 @@ class Stalls:
         self._threads = threads
         self._slots = slots
         self._waits: dict[object, tuple[Attempt, list[str]]] = {}
+        self._timed_waits: set[object] = set()
         self._stall: _althing.Stall | None = None
         self._mutex = threading.RLock()
 
@@ -53,11 +54,24 @@ class Stalls:
                 self._waits.pop(wait, None)
                 self._stall = None
 
+    @contextmanager
+    def waiting_for_a_time(self) -> Iterator[None]:
+        """Surrounds a wait that ends by itself, and so is no part of a deadlock."""
+        self._timed_waits.add(wait := object())
+        try:
+            yield
+        finally:
+            self._timed_waits.discard(wait)
+
+    @property
+    def has_waits(self) -> bool:
+        return bool(self._waits or self._timed_waits)
+
     def present(self) -> _althing.Stall | None:
         """Returns `None` while this process can start or end a task by itself."""
         with self._mutex:
             waiting = {attempt for attempt, _ in self._waits.values()}
-            blocked_threads = sum(not it._task._is_async for it in waiting)
+            blocked_threads = sum(not it._is_on_loop for it in waiting)
             is_full = blocked_threads >= self._threads or len(waiting) >= self._slots
 
             if not (is_full and waiting.issuperset(self._running())):

@@ -77,11 +77,12 @@ class Runner:
         while not is_spent and (attempt := self._worker.next(done).wait()):
             done = self._start(attempt)
             count += 1
-            is_spent = count >= self._limits.tasks or self._exceeds_memory()
-        if done and done.is_open:
-            done.done()
+            if count >= self._limits.tasks or self._exceeds_memory():
+                if done and done.is_open:
+                    done.done()
+                done = None
+                is_spent = self._becomes_idle()
         if is_spent:
-            self._await_running()
             self._worker.stop()
         self._work.wait()
         if not self._is_stopped and not is_spent:
@@ -100,6 +101,12 @@ class Runner:
 
     def _exceeds_memory(self) -> bool:
         return self._limits.memory < math.inf and peak_memory() > self._limits.memory
+
+    def _becomes_idle(self) -> bool:
+        """Waits for the running tasks. One that waits for another may need this process for it."""
+        while self._running and not self._stalls.has_waits:
+            time.sleep(0.01)
+        return not self._running
 
     def _await_running(self) -> None:
         while self._running:
