@@ -73,4 +73,5 @@ def _is_kind(function: Any, *tests: Callable[[object], bool]) -> bool:
     # `__wrapped__` does not count, because a wrapper can run what it wraps.
     while isinstance(function, partial):
         function = function.func
-    return any(test(it) for test in tests for it in (function, type(function).__call__))
+    callables = [function] if inspect.isfunction(function) else [function, type(function).__call__]
+    return any(test(it) for test in tests for it in callables)

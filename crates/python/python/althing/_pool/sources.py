@@ -34,7 +34,13 @@ class Recorder:
         self.sources: Sources = {}
         self._is_initializing = False
         self._is_hashing = False
-        sys.addaudithook(self._note_event)
+
+        # Python calls a function much faster than a method, and has many other events.
+        def hook(event: str, arguments: tuple[Any, ...]) -> None:
+            if event == "open" and not self._is_hashing:
+                self._note_open(*arguments)
+
+        sys.addaudithook(hook)
 
     @contextmanager
     def initializing(self) -> Iterator[None]:
@@ -44,17 +50,13 @@ class Recorder:
         finally:
             self._is_initializing = False
 
-    def _note_event(self, event: str, arguments: tuple[Any, ...]) -> None:
-        if event != "open" or self._is_hashing:
-            return
-
-        file, _, flags = arguments
+    def _note_open(self, file: Any, _mode: object, flags: int) -> None:
         if isinstance(file, int) or flags & (os.O_WRONLY | os.O_RDWR):
             return
         self._is_hashing = True
         try:
             with suppress(OSError, ValueError):
-                self._note_read(os.path.abspath(os.fsdecode(file)), sys._getframe(1))
+                self._note_read(os.path.abspath(os.fsdecode(file)), sys._getframe(2))
         finally:
             self._is_hashing = False
 
