@@ -8,17 +8,15 @@ use althing::{Althing, Queue};
 use althing_conformance::servers;
 use althing_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use althing_etcd_api::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
-use althing_testbed::{clean_command, program};
 use futures_util::future::join_all;
-use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
-use crate::support::{Background, Cluster, System, code, eventually, feed, retry};
+use crate::support::{Cluster, System, retry};
 
 /// Less than the time after which a waiter that has missed its event looks again.
 const HANG: Duration = Duration::from_secs(50);
 
-async fn connect(endpoint: &str) -> Althing {
+pub(crate) async fn connect(endpoint: &str) -> Althing {
     retry(async || Althing::connect(&format!("etcd://{endpoint}")).await).await
 }
 
@@ -83,44 +81,10 @@ async fn the_history_of_a_message_does_not_grow_with_those_in_flight() {
         bytes
     };
     let one = history(1, 20).await;
-    // These rounds include one replacement of the journal.
     let in_flight = if althing_testbed::is_soak() { 500 } else { 100 };
     let many = history(in_flight, in_flight as i64 + 10).await;
     println!("a message leaves {one} bytes with 1 in flight, and {many} with {in_flight}");
     assert!(0 < many && many <= 2 * one);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs althing-595b72c4, soak"]
-async fn a_released_client_works_beside_many_claims_or_fails() {
-    let system = System::althing();
-    let released = |line: &str| {
-        let mut command = clean_command(program("althing-595b72c4"));
-        command.args(["--endpoints", &system.endpoint]).args(line.split(' '));
-        command
-    };
-    let works = |line| code(&feed(&mut released(line), b"")) == Some(0);
-    let queue = connect(&system.endpoint).await.queue("mail");
-    let leased = async || queue.counts().await.expect("the counts").leased;
-    queue.send_all(["old"; 12]).await.expect("they are sent");
-    let older = Background::of(released("queue run mail --slots 12 --lease 5s -- sleep 60"));
-    eventually("it holds them", async || leased().await == 12).await;
-    let (consumer, mut held) = hold(&queue, 20).await;
-    assert!(works("queue list mail"), "the claims stay a list beside a released consumer");
-
-    older.signal(Signal::KILL);
-    for _ in 0..12 {
-        held.push_back(consumer.receive().await.expect("a message of the released consumer"));
-    }
-    assert_eq!(leased().await, 32);
-    assert!(works("queue send mail new"));
-    for line in ["queue list", "queue list mail", "queue peek mail", "queue receive mail"] {
-        assert!(!works(line), "{line}");
-    }
-    for delivery in held {
-        delivery.done().await.expect("it is held");
-    }
-    assert_eq!(feed(&mut released("queue receive mail"), b"").stdout.trim_ascii(), b"new");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,6 +18,7 @@ mod dev;
 mod elect;
 mod endurance;
 mod etcd_command;
+mod etcd_consumers;
 mod etcd_engine;
 mod etcdctl;
 mod existing;

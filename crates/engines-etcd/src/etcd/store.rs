@@ -11,7 +11,7 @@ use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_api::etcdserverpb::response_op::Response as OperationResponse;
 use althing_etcd_api::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
-    ResponseHeader, TxnRequest,
+    ResponseHeader, TxnRequest, TxnResponse,
 };
 use althing_etcd_client::{Channel, Client, RESPONSE_BYTES_MAX, Retry};
 
@@ -52,6 +52,8 @@ pub(super) struct TxnResult {
     pub(super) revision: i64,
     /// The responses to the range operations, in order.
     pub(super) ranges: Vec<RangeResponse>,
+    /// Those to the nested transactions.
+    pub(super) branches: Vec<TxnResponse>,
 }
 
 impl Store {
@@ -134,29 +136,43 @@ impl Store {
         then: Vec<Operation>,
         otherwise: Vec<Operation>,
     ) -> Result<TxnResult, Error> {
-        let operations = |operations: Vec<Operation>| {
-            operations.into_iter().map(|operation| RequestOp { request: Some(operation) }).collect()
-        };
-        let request = TxnRequest {
-            compare: conditions.into_iter().collect(),
-            success: operations(then),
-            failure: operations(otherwise),
-        };
+        let request = txn_request(conditions, then, otherwise);
         let send = |channel| {
             let request = request.clone();
             async move { kv_client(channel).txn(request).await }
         };
         let response = self.connection.call(retry, send).await?;
         self.latest.observe(response.header.as_ref());
-        let found = response.responses.into_iter().filter_map(|one| match one.response {
-            Some(OperationResponse::ResponseRange(range)) => Some(range),
-            _ => None,
-        });
-        Ok(TxnResult {
+
+        let mut result = TxnResult {
             succeeded: response.succeeded,
             revision: revision(response.header.as_ref()),
-            ranges: found.collect(),
-        })
+            ranges: Vec::new(),
+            branches: Vec::new(),
+        };
+        for one in response.responses {
+            match one.response {
+                Some(OperationResponse::ResponseRange(range)) => result.ranges.push(range),
+                Some(OperationResponse::ResponseTxn(branch)) => result.branches.push(branch),
+                _ => {}
+            }
+        }
+        Ok(result)
+    }
+}
+
+fn txn_request(
+    conditions: impl IntoIterator<Item = Compare>,
+    then: Vec<Operation>,
+    otherwise: Vec<Operation>,
+) -> TxnRequest {
+    let operations = |operations: Vec<Operation>| {
+        operations.into_iter().map(|operation| RequestOp { request: Some(operation) }).collect()
+    };
+    TxnRequest {
+        compare: conditions.into_iter().collect(),
+        success: operations(then),
+        failure: operations(otherwise),
     }
 }
 
@@ -176,6 +192,11 @@ pub(super) fn get_key(key: &str) -> RangeRequest {
 /// Returns a request for one key, without its value. See [`keys_with_leases`] for its lease.
 pub(super) fn get_key_only(key: &str) -> RangeRequest {
     RangeRequest { keys_only: true, ..get_key(key) }
+}
+
+/// Makes a request return only the number of its keys.
+pub(super) fn count(range: RangeRequest) -> RangeRequest {
+    RangeRequest { count_only: true, ..range }
 }
 
 /// Makes a request without a limit return keys with their leases, in any order and without values.
@@ -207,6 +228,21 @@ pub(super) fn put(key: &str, value: &[u8], lease: i64) -> Operation {
     Operation::RequestPut(PutRequest { key, value, lease, ..Default::default() })
 }
 
+/// Returns a put that changes only the revision of a key, which must exist.
+pub(super) fn touch(key: &str) -> Operation {
+    let key = key.as_bytes().to_vec().into();
+    Operation::RequestPut(PutRequest { key, ignore_value: true, ..Default::default() })
+}
+
+/// Returns a nested transaction. Its condition sees the state before the outermost one.
+pub(super) fn branch(
+    condition: Compare,
+    then: Vec<Operation>,
+    otherwise: Option<Operation>,
+) -> Operation {
+    Operation::RequestTxn(txn_request([condition], then, Vec::from_iter(otherwise)))
+}
+
 pub(super) fn delete(key: &str) -> Operation {
     let key = key.as_bytes().to_vec().into();
     Operation::RequestDeleteRange(DeleteRangeRequest { key, ..Default::default() })
@@ -230,6 +266,35 @@ pub(super) fn none_created_since(prefix: &str, revision: i64) -> Compare {
     let range_end = prefix_end(prefix).into();
     let less = compare(CompareTarget::Create, CompareResult::Less, prefix_start(prefix), target);
     Compare { range_end, ..less }
+}
+
+pub(super) fn exists(key: &str) -> Compare {
+    let target = TargetUnion::CreateRevision(0);
+    compare(CompareTarget::Create, CompareResult::Greater, key.as_bytes().to_vec(), target)
+}
+
+/// Returns the condition that a range has no key.
+pub(super) fn is_empty(range: RangeRequest) -> Compare {
+    let target = TargetUnion::CreateRevision(0);
+    let is_absent = compare(CompareTarget::Create, CompareResult::Equal, range.key.into(), target);
+    Compare { range_end: range.range_end, ..is_absent }
+}
+
+/// Returns the condition that no key of a range was written after `revision`.
+pub(super) fn none_written_since(range: RangeRequest, revision: i64) -> Compare {
+    let target = TargetUnion::ModRevision(revision + 1);
+    let is_older = compare(CompareTarget::Mod, CompareResult::Less, range.key.into(), target);
+    Compare { range_end: range.range_end, ..is_older }
+}
+
+/// Returns the condition that a key was written this many times.
+pub(super) fn version_is(key: &str, version: i64) -> Compare {
+    let target = TargetUnion::Version(version);
+    compare(CompareTarget::Version, CompareResult::Equal, key.as_bytes().to_vec(), target)
+}
+
+pub(super) fn version_is_below(key: &str, version: i64) -> Compare {
+    Compare { result: CompareResult::Less.into(), ..version_is(key, version) }
 }
 
 fn compare(

@@ -17,8 +17,9 @@ use crate::etcd::watches::Subscription;
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     pub(super) idle: Idle,
-    watch: Mutex<Option<Subscription>>,
-    /// The revision up to which the last claim has seen the head and the tail.
+    /// With whether it is that of a group with a limit.
+    watch: Mutex<Option<(Subscription, bool)>>,
+    /// The revision up to which the last claim has seen the group.
     seen: AtomicI64,
     has_event: AtomicBool,
 }
@@ -33,12 +34,14 @@ impl Changes {
         self.has_event.swap(false, Ordering::Relaxed)
     }
 
-    /// Waits for a change since the last claim, but no longer than `poll`.
-    pub(super) async fn wait(&self, group: &Group, poll: Duration) {
+    /// Waits for a change since the last claim, but no longer than `poll`. Under a limit of
+    /// running messages, each outcome is one.
+    pub(super) async fn wait(&self, group: &Group, poll: Duration, has_limit: bool) {
         let mut watch = self.watch.lock().await;
-        let Some(subscription) = &mut *watch else {
+        let Some((subscription, _)) = watch.as_mut().filter(|watch| watch.1 == has_limit) else {
             // A new watch misses what came before it, so the caller claims again.
-            *watch = group.store.watches.subscribe(&watched(group)).await.ok();
+            let subscription = group.store.watches.subscribe(&watched(group, has_limit)).await;
+            *watch = subscription.ok().map(|subscription| (subscription, has_limit));
             if watch.is_none() {
                 self.idle.wait(false, poll, std::future::pending::<()>()).await;
             }
@@ -56,13 +59,16 @@ impl Changes {
     }
 }
 
-/// A send changes the tail, an outcome the head, and an expired lease deletes a consumer's key.
-fn watched(Group { keys, .. }: &Group) -> [WatchCreateRequest; 3] {
+/// A send changes the tail, a retry the head, and an expired lease deletes a consumer's key.
+fn watched(Group { keys, .. }: &Group, has_limit: bool) -> Vec<WatchCreateRequest> {
     let one = |key: String| WatchCreateRequest { key: key.into(), ..Default::default() };
-    let consumers = WatchCreateRequest {
-        range_end: prefix_end(&keys.at("consumer/")).into(),
+    let deletions = |part| WatchCreateRequest {
+        range_end: prefix_end(&keys.at(part)).into(),
         filters: vec![FilterType::Noput.into()],
-        ..one(keys.at("consumer/"))
+        ..one(keys.at(part))
     };
-    [one(keys.tail.clone()), one(keys.at("head")), consumers]
+
+    let mut watched = vec![one(keys.tail.clone()), one(keys.at("head")), deletions("consumer/")];
+    watched.extend(has_limit.then(|| deletions("held/")));
+    watched
 }

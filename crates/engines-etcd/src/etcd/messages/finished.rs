@@ -3,18 +3,25 @@
 //! Each result has one key in each order. Both end with an [`Index`], so a listing chooses its page
 //! before it reads a value. Done and dead messages have separate prefixes, because only the former
 //! expire, and only the latter are purged.
+//!
+//! The version of the key `completions` gives each transaction its place in the order of completion.
 
 use althing_engine_api::Error;
 use althing_engine_api::queue::{BATCH_BYTES_MAX, Listing, Record, State};
 use althing_etcd_api::etcdserverpb::RangeRequest;
+use althing_etcd_api::mvccpb::KeyValue;
 
 use super::group::{Change, Group, between};
 use super::layout::{Keys, Stored, modified_error, numbers};
 use crate::etcd::keys::prefix_end;
-use crate::etcd::store::{delete, get_key, get_prefix};
+use crate::etcd::store::{
+    branch, create_revision_is, delete, get_key, get_prefix, version_is, version_is_below,
+};
 
 /// The prefixes that hold the results of dead messages.
 pub(super) const DEAD_PREFIXES: [&str; 2] = ["dead-result/", "dead-order/"];
+/// The size of both keys of a result, unless the URL has a long prefix.
+const KEY_BYTES_MAX: usize = 1000;
 
 /// The metadata that is encoded in the keys of a result.
 #[derive(Clone, Copy, Debug)]
@@ -58,8 +65,61 @@ fn key_from(keys: &Keys, is_dead: bool, listing: Listing, cursor: u64) -> String
     format!("{}{cursor:016x}", prefix(keys, is_dead, listing))
 }
 
-/// Adds the keys of a result. A done message has the `lease` of its retention, and a dead one zero.
-pub(super) fn put(
+/// The results of one transaction.
+#[derive(Default)]
+pub(super) struct NewResults<'a> {
+    results: Vec<(Stored, Option<&'a [u8]>, i64)>,
+    bytes: usize,
+}
+
+impl<'a> NewResults<'a> {
+    /// A done message has the `lease` of its retention, and a dead one zero.
+    pub(super) fn add(
+        &mut self,
+        change: &mut Change,
+        stored: Stored,
+        result: Option<&'a [u8]>,
+        lease: i64,
+    ) {
+        let bytes = stored.encode().len() + result.map_or(0, <[u8]>::len) + KEY_BYTES_MAX;
+        change.reserve(2, bytes);
+        self.bytes += bytes;
+        self.results.push((stored, result, lease));
+    }
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.results.is_empty()
+    }
+
+    /// Adds up to `branches` copies, one for each version that `completions` can have by then.
+    pub(super) fn write(
+        self,
+        change: &mut Change,
+        keys: &Keys,
+        completions: &KeyValue,
+        branches: usize,
+    ) {
+        let key = keys.at("completions");
+        change.put(&key, b"");
+        change.require(create_revision_is(&key, completions.create_revision));
+
+        let first = completions.version;
+        let end = first + change.room_for_copies(self.bytes).min(branches) as i64;
+        change.require(version_is_below(&key, end));
+        for version in first..end {
+            // It lies between the revisions of the key, as a number of an older consumer would.
+            let number = (completions.create_revision + version - 1).unsigned_abs() << 7;
+            let mut copy = Change::default();
+            for (completion, (stored, result, lease)) in (number..).zip(&self.results) {
+                put(&mut copy, keys, (stored, *result), completion, *lease);
+            }
+            change.push(branch(version_is(&key, version), copy.into_operations(), None));
+        }
+    }
+}
+
+/// Adds the keys of a result.
+fn put(
     change: &mut Change,
     keys: &Keys,
     (stored, result): (&Stored, Option<&[u8]>),

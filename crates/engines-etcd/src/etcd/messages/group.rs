@@ -11,17 +11,18 @@ use althing_etcd_api::mvccpb::KeyValue;
 use althing_etcd_client::Retry;
 use futures_util::future::try_join_all;
 
-use super::head::{Head, Writes};
-use super::layout::{Keys, Stored, Tail};
+use super::head::Head;
+use super::layout::{Keys, Stored, Tail, text_of_key};
+use super::totals::tallied;
 use crate::etcd::keys::prefix_end;
 use crate::etcd::store::{
     Store, TxnResult, delete, get_key, get_key_only, get_prefix, mod_revision_is, put,
 };
 
 /// etcd's default limit of operations in one transaction.
-const OPERATIONS_MAX: usize = 128;
-/// The most operations that the change of one message needs, plus head, journal and tail.
-const OPERATIONS_RESERVED: usize = 14;
+pub(super) const OPERATIONS_MAX: usize = 128;
+/// The most operations that the change of one message needs, plus those of the totals.
+const OPERATIONS_RESERVED: usize = 20;
 /// A transaction takes no further message above this size. That leaves room for two of the largest
 /// messages, a result and the head below etcd's default limit of 1.5 MiB.
 const BYTES_FULL: usize = 300 << 10;
@@ -38,12 +39,44 @@ pub(super) struct Group {
 pub(super) struct Change {
     conditions: Vec<Compare>,
     operations: Vec<Operation>,
+    /// The number of operations that are added last.
+    reserved: usize,
     bytes: usize,
 }
 
 impl Change {
     pub(super) fn is_full(&self) -> bool {
-        self.operations.len() + OPERATIONS_RESERVED > OPERATIONS_MAX || self.bytes > BYTES_FULL
+        let count = self.operations.len().max(self.conditions.len()) + self.reserved;
+        count + OPERATIONS_RESERVED > OPERATIONS_MAX || self.bytes > BYTES_FULL
+    }
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.operations.is_empty()
+    }
+
+    pub(super) const fn reserve(&mut self, operations: usize, bytes: usize) {
+        self.reserved += operations;
+        self.bytes += bytes;
+    }
+
+    /// Returns how many branches with all reserved operations fit, which is at least one.
+    pub(super) fn room_for_copies(&self, bytes: usize) -> usize {
+        let by_count = OPERATIONS_MAX.saturating_sub(self.operations.len() + self.reserved);
+        let by_size = 1 + BYTES_FULL.saturating_sub(self.bytes) / bytes.max(1);
+        by_count.min(by_size).max(1)
+    }
+
+    pub(super) fn into_operations(self) -> Vec<Operation> {
+        self.operations
+    }
+
+    pub(super) fn require(&mut self, condition: Compare) {
+        self.conditions.push(condition);
+    }
+
+    /// Fails the change if somebody has written or deleted this key, as a claim does.
+    pub(super) fn require_unchanged(&mut self, pair: &KeyValue) {
+        self.require(mod_revision_is(&text_of_key(pair), pair.mod_revision));
     }
 
     pub(super) fn put(&mut self, key: &str, value: &[u8]) {
@@ -56,12 +89,7 @@ impl Change {
     }
 
     pub(super) fn delete_prefix(&mut self, prefix: &str) {
-        self.delete_from(prefix.to_owned(), prefix);
-    }
-
-    /// Deletes `first` and the later keys that start with `prefix`.
-    fn delete_from(&mut self, first: String, prefix: &str) {
-        let key = first.into();
+        let key = prefix.to_owned().into();
         let range_end = prefix_end(prefix).into();
         self.push(Operation::RequestDeleteRange(DeleteRangeRequest {
             key,
@@ -75,15 +103,11 @@ impl Change {
     }
 
     /// Writes the head, if it is still the one that was read.
-    pub(super) fn set_head(&mut self, keys: &Keys, head: &mut Head) {
+    pub(super) fn set_head(&mut self, keys: &Keys, head: &Head) {
         self.conditions.push(mod_revision_is(&keys.at("head"), head.revision));
-        let Writes { head, segment, obsolete_from } = head.take_writes();
-        self.put(&keys.at("head"), head.as_bytes());
-        if let Some((number, value)) = segment {
-            self.put(&keys.segment(number), value.as_bytes());
-        }
-        if let Some(number) = obsolete_from {
-            self.delete_from(keys.segment(number), &keys.at("claims/"));
+        self.put(&keys.at("head"), head.encode().as_bytes());
+        if head.has_segments {
+            self.delete_prefix(&keys.at("claims/"));
         }
     }
 
@@ -112,8 +136,8 @@ impl Change {
             self.put(&keys.active(key), stored.slot().encode().as_bytes());
         }
 
-        // A message that is postponed by no time keeps its slot, and the cluster refuses a
-        // transaction that both deletes and puts one key.
+        // A message can keep its slot, and the cluster refuses a transaction that both deletes and
+        // puts one key.
         let waiting = keys.waiting(stored.slot());
         let deletion = delete(&waiting);
         self.operations.retain(|operation| *operation != deletion);
@@ -141,6 +165,16 @@ impl Group {
         Ok(try_join_all(transactions).await?.into_iter().flat_map(|it| it.ranges).collect())
     }
 
+    /// Runs a few reads at one revision, and returns that too.
+    pub(super) async fn read_at_once(
+        &self,
+        ranges: Vec<RangeRequest>,
+    ) -> Result<(Vec<RangeResponse>, i64), Error> {
+        let reads = ranges.into_iter().map(Operation::RequestRange).collect();
+        let result = self.store.transact(Retry::Safe, Vec::new(), reads, Vec::new()).await?;
+        Ok((result.ranges, result.revision))
+    }
+
     /// Returns the first pair of each range.
     pub(super) async fn first_of_each(
         &self,
@@ -151,21 +185,21 @@ impl Group {
     }
 
     /// Reads the head, the tail and `more` at one revision. Returns `None` if the group is missing.
-    /// If all of `more` is serializable, so is the whole read.
     pub(super) async fn state(
         &self,
         more: Vec<RangeRequest>,
     ) -> Result<Option<(Head, Tail, Vec<RangeResponse>)>, Error> {
-        let serializable = more.first().is_some_and(|it| it.serializable);
-        let segments = get_prefix(&self.keys.at("claims/"));
-        let ends = [get_key(&self.keys.at("head")), get_key(&self.keys.tail), segments];
-        let ends = ends.map(|read| RangeRequest { serializable, ..read }).to_vec();
-        let mut ends = self.read([ends, more].concat()).await?;
-        let more = ends.split_off(3);
+        let keys = &self.keys;
+        let mut reads = vec![get_key(&keys.at("head")), get_key(&keys.tail)];
+        reads.extend(["claims/", "tally/"].map(|part| get_prefix(&keys.at(part))));
+        let (mut ends, read_at) = self.read_at_once([reads, more].concat()).await?;
+        let more = ends.split_off(4);
         let (Some(head), Some(tail)) = (ends[0].kvs.first(), ends[1].kvs.first()) else {
             return Ok(None);
         };
-        let head = Head::decode(head, &ends[2].kvs)?;
+
+        let tallied = tallied(&ends[3].kvs)?;
+        let head = Head { tallied, read_at, ..Head::decode(head, &ends[2].kvs)? };
         Ok(Some((head, Tail::decode(&tail.value, tail.mod_revision)?, more)))
     }
 
@@ -186,14 +220,20 @@ impl Group {
         change: Change,
         conflicts: &mut Conflicts,
     ) -> Result<Option<TxnResult>, Error> {
+        let result = self.try_commit(change).await?;
+        match result {
+            Some(_) => *conflicts = Conflicts::default(),
+            None => conflicts.pause().await?,
+        }
+        Ok(result)
+    }
+
+    /// Like [`Self::commit`], without the pause.
+    pub(super) async fn try_commit(&self, change: Change) -> Result<Option<TxnResult>, Error> {
         let Change { conditions, operations, .. } = change;
         // A resent change would fail its condition, and look like a conflict that had no effect.
         let result = self.store.transact(Retry::Never, conditions, operations, Vec::new()).await?;
-        if result.succeeded {
-            *conflicts = Conflicts::default();
-            return Ok(Some(result));
-        }
-        conflicts.pause().await.map(|()| None)
+        Ok(result.succeeded.then_some(result))
     }
 }
 

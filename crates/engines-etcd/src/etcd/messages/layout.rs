@@ -4,8 +4,9 @@
 //! |---|---|
 //! | `\u{1}queues/QUEUE/GROUP` | [`Tail`] |
 //! | `\u{1}queue/QUEUE/GROUP/head` | [`Head`](super::head::Head) |
-//! | `…/claims/NUMBER` | a segment of the head's [journal](super::head) |
-//! | `…/waiting/`[`Slot`] | a [`Stored`] message that no earlier one blocks, leased or not |
+//! | `…/claims/NUMBER` | a segment of an older consumer's [journal](super::head) |
+//! | `…/waiting/`[`Slot`] | a [`Stored`] message that no earlier one blocks |
+//! | `…/held/POSITION/OWNER.TOKEN/`[`Slot`] | such a message with a [claim](super::claims) |
 //! | `…/active/KEY` | the [`Slot`] of the key's offered message; older clients do not set it |
 //! | `…/blocked/KEY\nPOSITION` | a message behind that one |
 //! | `…/dead/POSITION` | a dead message |
@@ -14,7 +15,10 @@
 //! | `…/id/unfinished/ID` | nothing; a generated ID has no such key |
 //! | `…/id/dead/ID` | the position |
 //! | `…/id/done/ID` | nothing; its lease ends the retention |
-//! | `…/consumer/LEASE` | whether it reads a journal; its lease covers its messages |
+//! | `…/completions` | nothing; its version numbers the transactions with results |
+//! | `…/tally/WEIGHT` | nothing; its version [counts](super::totals) finished messages |
+//! | `…/consumer/LEASE` | nothing; its lease covers the consumer's messages |
+//! | `…/holder/LEASE` | nothing; it outlasts that lease, until no message has this owner |
 //! | `…/paused`, `…/policy` | nothing, and the encoded policy |
 //! | `…/pace`, `…/pace-booked`, `…/paused-until` | the times of the [turns](super::pacing) |
 //! | `…/purges` | the numbers of expired, replaced and discarded messages |
@@ -23,6 +27,7 @@ use std::time::{Duration, SystemTime};
 
 use althing_engine_api::queue::{AttemptRecord, GroupName, Message};
 use althing_engine_api::{Error, ErrorKind};
+use althing_etcd_api::mvccpb::KeyValue;
 
 /// The states in which an ID is known.
 pub(super) const ID_STATES: [&str; 3] = ["unfinished", "dead", "done"];
@@ -80,8 +85,13 @@ impl Keys {
         format!("{}id/{state}/{id}", self.root)
     }
 
-    pub(super) fn segment(&self, number: usize) -> String {
-        format!("{}claims/{number:04x}", self.root)
+    /// Returns the prefix of the claim on one message.
+    pub(super) fn held(&self, position: u64) -> String {
+        format!("{}held/{position:012x}/", self.root)
+    }
+
+    pub(super) fn holder(&self, lease: i64) -> String {
+        format!("{}holder/{lease:x}", self.root)
     }
 
     pub(super) fn consumer(&self, lease: i64) -> String {
@@ -114,15 +124,14 @@ impl Tail {
     }
 }
 
-/// The last part of a waiting message's key. It has all that a claim needs, so a claim reads no
-/// value that it does not deliver.
+/// The last part of the key of a waiting or held message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slot {
     /// Unix time in milliseconds, or zero without a delay, so that only delays depend on clocks.
     pub(super) due_ms: u64,
     pub(super) position: u64,
     pub(super) size: usize,
-    /// The attempts before the message got this key.
+    /// The attempts so far, with that of its holder.
     pub(super) attempts: u32,
     /// Whether the message has a chosen ID or a key.
     pub(super) has_names: bool,
@@ -215,6 +224,10 @@ pub(super) fn numbers<const COUNT: usize>(text: &[u8]) -> Result<[u64; COUNT], E
     let numbers: Option<Vec<_>> =
         text.split('.').map(|it| u64::from_str_radix(it, 16).ok()).collect();
     numbers.and_then(|numbers| numbers.try_into().ok()).ok_or_else(modified_error)
+}
+
+pub(super) fn text_of_key(pair: &KeyValue) -> String {
+    String::from_utf8_lossy(&pair.key).into_owned()
 }
 
 pub(super) fn modified_error() -> Error {

@@ -55,12 +55,10 @@ impl ConsumerLease {
         Ok(id)
     }
 
-    pub(super) async fn revoke(&self) {
+    /// Returns whether it has ended a lease. After a failure, that expires by itself.
+    pub(super) async fn revoke(&self) -> bool {
         let (id, _) = std::mem::take(&mut *self.current.lock());
-        if id != 0 {
-            // If the revocation fails, the lease expires by itself.
-            let _ = self.leases.revoke(id).await;
-        }
+        id != 0 && self.leases.revoke(id).await.is_ok()
     }
 }
 

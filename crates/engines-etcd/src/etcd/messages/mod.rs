@@ -1,19 +1,25 @@
 //! Message queues on an etcd or Althing cluster.
 //!
-//! The cluster runs no scripts, so a client reads, decides, and writes on condition that the
-//! group's head or tail is unchanged. [`layout`] lists the keys. Leases are the cluster's. Delays
-//! follow the clocks of the clients.
+//! The cluster runs no scripts, so a client reads, decides, and writes on condition that what it
+//! has read is unchanged. For a sender or an operator, that is the group's tail or head. For a
+//! consumer, it is only [its messages](claims). [`layout`] lists the keys. Leases are the cluster's.
+//! Delays follow the clocks of the clients.
 
 mod changes;
+mod claiming;
+mod claims;
 mod consumer;
+mod crowd;
 mod finished;
 mod group;
 mod head;
+mod joining;
 mod layout;
 mod lease;
 mod operating;
 mod pacing;
 mod replacing;
+mod settling;
 mod totals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +38,8 @@ use althing_etcd_client::Retry;
 use althing_macros::prove_send_once;
 use async_trait::async_trait;
 
-use self::consumer::{Consumer, live_consumers};
+use self::claims::{Holdings, live_consumers};
+use self::consumer::Consumer;
 use self::finished::DEAD_PREFIXES;
 use self::group::{Change, Conflicts, Group, between};
 use self::head::Head;
@@ -40,7 +47,9 @@ use self::layout::{ID_STATES, Keys, Stored, Tail, due_ms, now_ms, numbers, tails
 use self::lease::RetentionLease;
 use super::keys::prefix_end;
 use super::leases::Leases;
-use super::store::{Store, create_revision_is, delete, get_key, get_key_only, get_prefix, put};
+use super::store::{
+    Store, count, create_revision_is, delete, get_key, get_key_only, get_prefix, put,
+};
 
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 /// The number of dead messages in one read. It assumes the maximum size for each message and its
@@ -96,7 +105,7 @@ impl MessageQueues for Queues {
     async fn create_group(&self, name: &GroupName) -> Result<(), Error> {
         let keys = Keys::new(&self.prefix, name);
         let tail = put(&keys.tail, Tail::default().encode().as_bytes(), 0);
-        let head = put(&keys.at("head"), Head::default().take_writes().head.as_bytes(), 0);
+        let head = put(&keys.at("head"), Head::default().encode().as_bytes(), 0);
         let is_new = vec![create_revision_is(&keys.tail, 0)];
         match self.store.transact(Retry::ByCaller, is_new, vec![tail, head], Vec::new()).await {
             // A full cluster refuses a transaction with a put even if its condition fails.
@@ -169,28 +178,40 @@ impl MessageQueues for Queues {
         let group = self.group(name);
         let now = now_ms();
         let keys = &group.keys;
-        let count = |range| RangeRequest { count_only: true, ..range };
         let reads = vec![
             get_prefix(&keys.at("consumer/")),
             count(between(keys.due_from(now + 1), prefix_end(&keys.at("waiting/")), 0)),
             count(get_prefix(&keys.at("dead/"))),
+            count(get_prefix(&keys.at("held/"))),
+            count(get_prefix(&keys.at("holder/"))),
             between(keys.due_from(0), keys.due_from(now + 1), 1),
             RangeRequest { limit: 1, ..get_prefix(&keys.at("blocked/")) },
         ];
         let Some((head, tail, found)) = group.state(reads).await? else { return Ok(None) };
         let live = live_consumers(&found[0]);
-        let leased = head.claims.values().filter(|it| live.contains(&it.owner)).count() as u64;
+        let listed = head.listed.values().filter(|it| live.contains(&it.claim.owner)).count();
+        let mut leased = listed as u64 + found[3].count.unsigned_abs();
+        if found[4].count > found[0].count {
+            let holdings = Holdings::decode(&group.read(Holdings::reads(keys)).await?)?;
+            let orphans = holdings.claims.iter().filter(|claim| !holdings.is_live(claim));
+            leased = leased.saturating_sub(orphans.count() as u64);
+        }
+        let (done, purged) = (head.all_done(), head.purged);
         let delayed = found[1].count.unsigned_abs();
         let dead = found[2].count.unsigned_abs();
-        let ready = tail.sent.saturating_sub(head.done + head.purged + leased + delayed + dead);
-        let firsts = found[3..].iter().flat_map(|it| &it.kvs).filter(|_| ready > 0);
+        let ready = tail.sent.saturating_sub(done + purged + leased + delayed + dead);
+        let firsts = found[5..].iter().flat_map(|it| &it.kvs).filter(|_| ready > 0);
         let firsts =
             firsts.map(|pair| Stored::decode(&pair.value)).collect::<Result<Vec<_>, _>>()?;
         let age = |it: Stored| Duration::from_millis(now.saturating_sub(it.due_ms.max(it.sent_ms)));
-        let Head { done, purged, .. } = head;
         let Tail { sent, duplicates, .. } = tail;
         let oldest = firsts.into_iter().map(age).max();
         Ok(Some(Counts { sent, done, ready, leased, delayed, dead, purged, duplicates, oldest }))
+    }
+
+    async fn has_group(&self, name: &GroupName) -> Result<bool, Error> {
+        let tail = Keys::new(&self.prefix, name).tail;
+        Ok(!self.store.range(get_key_only(&tail)).await?.kvs.is_empty())
     }
 
     async fn list(
@@ -266,7 +287,7 @@ impl MessageQueues for Queues {
         let mut conflicts = Conflicts::default();
         let keys = &group.keys;
         loop {
-            let dead = RangeRequest { count_only: true, ..get_prefix(&keys.at("dead/")) };
+            let dead = count(get_prefix(&keys.at("dead/")));
             let Some((mut head, tail, found)) = group.state(vec![dead]).await? else {
                 return Ok(0);
             };
@@ -274,9 +295,9 @@ impl MessageQueues for Queues {
             let (count, prefixes): (_, &[&str]) = match what {
                 Purge::Dead => (dead, &["dead/", "id/dead/", DEAD_PREFIXES[0], DEAD_PREFIXES[1]]),
                 Purge::Unfinished => {
-                    head.claims.clear();
-                    let count = tail.sent.saturating_sub(head.done + head.purged + dead);
-                    (count, &["waiting/", "active/", "blocked/", "id/unfinished/"])
+                    head.listed.clear();
+                    let count = tail.sent.saturating_sub(head.all_done() + head.purged + dead);
+                    (count, &["waiting/", "held/", "active/", "blocked/", "id/unfinished/"])
                 }
             };
             // A full cluster would refuse a write that deletes nothing.
@@ -286,7 +307,8 @@ impl MessageQueues for Queues {
             head.purged += count;
             let mut change = Change::default();
             prefixes.iter().for_each(|prefix| change.delete_prefix(&keys.at(prefix)));
-            change.set_head(keys, &mut head);
+            change.require_totals(keys, &head);
+            change.set_head(keys, &head);
             change.set_tail(keys, &tail);
             if group.commit(change, &mut conflicts).await?.is_some() {
                 return Ok(count);

@@ -4,9 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, SystemTime};
 
 use althing_engine_api::Error;
-use althing_engine_api::queue::{
-    AttemptRecord, BATCH_BYTES_MAX, Found, Message, Peeked, Receipt, SCHEDULED_MAX, Stage,
-};
+use althing_engine_api::queue::{BATCH_BYTES_MAX, Found, Message, Peeked, SCHEDULED_MAX, Stage};
 use althing_engine_api::support::cursor::invalid_cursor;
 use althing_etcd_api::etcdserverpb::RangeRequest;
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
@@ -14,10 +12,10 @@ use althing_etcd_api::mvccpb::KeyValue;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
 use super::PAGE;
-use super::consumer::{current, live_consumers};
+use super::claims::{Claim, Holdings, live_consumers};
 use super::group::{Change, Conflicts, Group, between};
 use super::head::Head;
-use super::layout::{DIED, Slot, Stored, now_ms, numbers};
+use super::layout::{DIED, Slot, Stored, now_ms, numbers, text_of_key};
 use super::pacing::Brakes;
 use crate::etcd::keys::prefix_end;
 use crate::etcd::store::{delete, get_key, get_key_only, get_prefix, revision};
@@ -29,17 +27,16 @@ const SEARCH_PAGE: usize = 128;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-');
 
 impl Group {
-    /// Returns whether the group exists. Writing the head fails the claims that have not seen the
-    /// change, and wakes the consumers.
+    /// Returns whether the group exists. Writing the head wakes the consumers.
     pub(super) async fn configure(
         &self,
         operation: impl Fn(Brakes) -> Operation,
     ) -> Result<bool, Error> {
         let mut conflicts = Conflicts::default();
-        while let Some((mut head, _, found)) = self.state(vec![Brakes::read(&self.keys)]).await? {
+        while let Some((head, _, found)) = self.state(vec![Brakes::read(&self.keys)]).await? {
             let mut change = Change::default();
             change.push(operation(Brakes::decode(&self.keys, &found[0])));
-            change.set_head(&self.keys, &mut head);
+            change.set_head(&self.keys, &head);
             if self.commit(change, &mut conflicts).await?.is_some() {
                 return Ok(true);
             }
@@ -59,9 +56,9 @@ impl Group {
         let whole = |part: &str| (keys.at(part), prefix_end(&keys.at(part)));
         let due = (keys.at("waiting/"), keys.due_from(later_ms).into_bytes());
         let mut ranges = match stage {
-            Stage::Ready => vec![due, whole("blocked/")],
+            Stage::Ready => vec![whole("held/"), due, whole("blocked/")],
             Stage::Delayed => vec![(keys.due_from(later_ms), whole("waiting/").1)],
-            Stage::Leased => vec![whole("waiting/")],
+            Stage::Leased => vec![whole("held/"), whole("waiting/")],
             Stage::Dead => vec![whole("dead/")],
         };
         if let Some(after) = after {
@@ -90,16 +87,26 @@ impl Group {
         limit: usize,
     ) -> Result<Vec<Peeked>, Error> {
         let keys = &self.keys;
+        let is_of_claims = stage == Stage::Leased || start.starts_with(&keys.at("held/"));
         while start.as_bytes() < &end[..] {
-            let consumers = vec![get_prefix(&keys.at("consumer/"))];
-            let Some((head, _, found)) = self.state(consumers).await? else { break };
-            let live = live_consumers(&found[0]);
-            let leased = head.claims.values().filter(|it| live.contains(&it.owner));
-            let leased: BTreeSet<String> = leased.map(|it| keys.waiting(it.slot)).collect();
-            let (pairs, last): (Vec<_>, _) = if stage == Stage::Leased {
-                let reads: Vec<_> = leased.range(start..).take(limit).cloned().collect();
-                let found =
-                    self.first_of_each(reads.iter().map(|it| get_key(it)).collect::<Vec<_>>());
+            let mut reads = Holdings::reads(keys);
+            if !start.starts_with(&keys.at("held/")) {
+                // No key is in this range.
+                reads[1] = get_key_only(&keys.at("held/"));
+            }
+            let Some((head, _, found)) = self.state(reads).await? else { break };
+            let holdings = Holdings::decode(&found)?;
+            let listed = head.listed.values().filter(|it| holdings.is_live(&it.claim));
+            let leased = BTreeSet::from_iter(listed.map(|it| keys.waiting(it.claim.slot)));
+
+            let (pairs, last): (Vec<_>, _) = if is_of_claims {
+                let has_stage =
+                    |claim: &&Claim| holdings.is_live(claim) == (stage == Stage::Leased);
+                let held = holdings.claims.iter().filter(has_stage).map(|claim| claim.key(keys));
+                let rest =
+                    held.chain(leased).filter(|key| *key >= start && key.as_bytes() < &end[..]);
+                let reads = Vec::from_iter(rest.take(limit));
+                let found = self.first_of_each(Vec::from_iter(reads.iter().map(|it| get_key(it))));
                 (found.await?.into_iter().flatten().collect(), reads.last().cloned())
             } else {
                 let mut pairs = self.store.range(between(start, end.clone(), limit)).await?.kvs;
@@ -126,7 +133,7 @@ impl Group {
             Stage::Dead => (due_ms & DIED != 0).then_some(due_ms & !DIED),
         };
         let time = time.map(|it| SystemTime::UNIX_EPOCH + Duration::from_millis(it));
-        let attempts = head.claims.get(&position).map_or(attempts, |it| it.attempts);
+        let attempts = head.listed.get(&position).map_or(attempts, |it| it.attempts);
         let cursor = percent_encode(&pair.key[self.keys.root.len()..], ESCAPED).to_string();
         let mut peeked = Peeked::new(cursor, message, attempts, time);
         peeked.is_blocked = peeked.cursor.starts_with("blocked/");
@@ -177,7 +184,11 @@ impl Group {
                 continue;
             };
             let stored = Stored::decode(&pair.value)?;
-            let stage = match head.claims.get(&stored.position) {
+            let claim = match key.starts_with(&keys.at("held/")) {
+                true => Some(Claim::decode(&pair.key)?),
+                false => head.listed.get(&stored.position).map(|listed| listed.claim),
+            };
+            let stage = match claim {
                 _ if key.starts_with(&keys.at("dead/")) => Stage::Dead,
                 Some(claim) if live_consumers(&found[1]).contains(&claim.owner) => Stage::Leased,
                 _ if key.starts_with(&keys.at("waiting/")) && stored.due_ms > now_ms() => {
@@ -197,7 +208,7 @@ impl Group {
         let mut total = 0;
         while !page.is_empty() {
             let reads = page.iter().take(PAGE).map(|it| get_key(&keys.at(&it.cursor))).collect();
-            let Some((mut head, tail, found)) = self.state(reads).await? else { break };
+            let Some((head, tail, found)) = self.state(reads).await? else { break };
             let mut change = Change::default();
             let mut visited = 0;
             let mut moved = 0;
@@ -207,8 +218,9 @@ impl Group {
                     let key = keys.waiting(stored.slot());
                     let due_ms = now_ms();
                     // A consumer whose clock is ahead can have claimed it.
-                    let is_free = !head.claims.contains_key(&stored.position);
+                    let is_free = !head.listed.contains_key(&stored.position);
                     if key == text_of_key(pair) && stored.due_ms > due_ms && is_free {
+                        change.require_unchanged(pair);
                         change.push(delete(&key));
                         change.offer(keys, &Stored { due_ms, ..stored });
                         moved += 1;
@@ -216,7 +228,7 @@ impl Group {
                 }
                 visited += 1;
             }
-            change.set_head(keys, &mut head);
+            change.set_head(keys, &head);
             change.set_tail(keys, &tail);
             if self.commit(change, &mut conflicts).await?.is_some() {
                 total += moved;
@@ -224,40 +236,6 @@ impl Group {
             }
         }
         Ok(total)
-    }
-
-    /// Writes each held message again, with its record.
-    pub(super) async fn record_attempts(
-        &self,
-        mut records: &[(Receipt, AttemptRecord)],
-    ) -> Result<(), Error> {
-        let mut conflicts = Conflicts::default();
-        while !records.is_empty()
-            && let Some((mut head, ..)) = self.state(Vec::new()).await?
-        {
-            let page = &records[..records.len().min(PAGE)];
-            let held = page.iter().enumerate().filter_map(|(index, (receipt, _))| {
-                Some((index, get_key(&self.keys.waiting(current(&head, receipt)?.slot))))
-            });
-            let (indexes, reads): (Vec<_>, Vec<_>) = held.unzip();
-            let mut change = Change::default();
-            let mut count = page.len();
-            for (index, pair) in indexes.into_iter().zip(self.first_of_each(reads).await?) {
-                let Some(pair) = pair else { continue };
-                if change.is_full() {
-                    count = index;
-                    break;
-                }
-                let record = Some(page[index].1.clone());
-                let stored = Stored { record, ..Stored::decode(&pair.value)? };
-                change.put(&text_of_key(&pair), &stored.encode());
-            }
-            change.set_head(&self.keys, &mut head);
-            if self.commit(change, &mut conflicts).await?.is_some() {
-                records = &records[count..];
-            }
-        }
-        Ok(())
     }
 
     pub(super) async fn is_unfinished(&self, id: &str) -> Result<bool, Error> {
@@ -284,22 +262,23 @@ impl Group {
             };
             let stored = Stored::decode(&pair.value)?;
             let mut change = Change::default();
+            change.require_unchanged(pair);
             change.push(delete(key));
             ["unfinished", "dead"].iter().for_each(|it| change.push(delete(&keys.id(it, id))));
             if key.starts_with(&keys.at("dead/")) {
                 let results = self.dead_results(std::slice::from_ref(&stored)).await?;
                 results.iter().flatten().for_each(|it| it.delete(&mut change, keys));
             }
-            let freed = stored.message.key.filter(|_| key.starts_with(&keys.at("waiting/")));
-            if let Some(freed) = freed {
+            let is_offered = ["waiting/", "held/"].iter().any(|it| key.starts_with(&keys.at(it)));
+            if let Some(freed) = stored.message.key.filter(|_| is_offered) {
                 let behind = RangeRequest { limit: 1, ..get_prefix(&keys.behind(&freed)) };
                 let next = self.store.range(behind).await?.kvs;
                 let next = next.first().map(|it| Stored::decode(&it.value)).transpose()?;
                 change.unblock(keys, &freed, next);
             }
-            head.claims.remove(&stored.position);
+            head.listed.remove(&stored.position);
             head.purged += 1;
-            change.set_head(keys, &mut head);
+            change.set_head(keys, &head);
             change.set_tail(keys, &tail);
             if self.commit(change, &mut conflicts).await?.is_some() {
                 return Ok(true);
@@ -322,7 +301,7 @@ impl Group {
             }
             head.purged += dead.len() as u64;
             self.count_purges(&mut change, |totals| totals.discarded += dead.len() as u64).await?;
-            change.set_head(keys, &mut head);
+            change.set_head(keys, &head);
             change.set_tail(keys, &tail);
             if dead.is_empty() || self.commit(change, &mut conflicts).await?.is_some() {
                 return Ok(dead.len() as u64);
@@ -348,6 +327,7 @@ impl Group {
         }
         // The ranges take turns, so a long backlog does not slow down the search for a retry.
         let mut ranges = VecDeque::from([
+            (keys.at("held/"), prefix_end(&keys.at("held/"))),
             (keys.due_from(0), keys.due_from(1).into_bytes()),
             (keys.due_from(1), prefix_end(&keys.at("waiting/"))),
             (keys.at("blocked/"), prefix_end(&keys.at("blocked/"))),
@@ -365,8 +345,4 @@ impl Group {
         }
         Ok(None)
     }
-}
-
-fn text_of_key(pair: &KeyValue) -> String {
-    String::from_utf8_lossy(&pair.key).into_owned()
 }

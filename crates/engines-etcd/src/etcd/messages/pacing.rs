@@ -6,11 +6,10 @@ use althing_engine_api::queue::Pace;
 use althing_engine_api::support::turns::{self, Turns, micros};
 use althing_engine_api::{Error, clock};
 use althing_etcd_api::etcdserverpb::{RangeRequest, RangeResponse};
-use althing_etcd_client::Retry;
 
 use super::group::{Change, Group, between};
 use super::layout::Keys;
-use crate::etcd::store::{delete, mod_revision_is, put};
+use crate::etcd::store::{delete, exists, get_key, none_written_since, put};
 
 /// These keys are adjacent, so a claim needs one read for all.
 const LAST_TURN: &str = "pace";
@@ -68,15 +67,20 @@ impl TurnClock {
 }
 
 impl Change {
+    /// Fails a claim if a pause has begun since `revision`, or another claim has taken its turns.
     pub(super) fn take_turns(
         &mut self,
         keys: &Keys,
-        mut turns: Turns,
+        (mut turns, revision): (Turns, i64),
         (pace, count): (Option<Pace>, usize),
         now: i64,
     ) {
+        let pauses = RangeRequest { key: keys.at(PAUSED).into(), ..Brakes::read(keys) };
+        self.require(none_written_since(pauses, revision));
+
         if pace.is_some() {
             turns.take(pace, count, now);
+            self.require(none_written_since(get_key(&keys.at(LAST_TURN)), revision));
             self.put(&keys.at(LAST_TURN), turns.last.to_string().as_bytes());
         }
     }
@@ -84,10 +88,13 @@ impl Change {
 
 impl Group {
     /// A booking is only advice, so it may fail.
-    pub(super) async fn book_turn(&self, time: i64, head_revision: i64) {
-        let booking = put(&self.keys.at(BOOKED_TURN), time.to_string().as_bytes(), 0);
-        let is_current = vec![mod_revision_is(&self.keys.at("head"), head_revision)];
-        let _ = self.store.transact(Retry::Never, is_current, vec![booking], Vec::new()).await;
+    pub(super) async fn book_turn(&self, time: i64, revision: i64) {
+        let keys = &self.keys;
+        let mut change = Change::default();
+        change.require(exists(&keys.at("head")));
+        change.require(none_written_since(get_key(&keys.at(LAST_TURN)), revision));
+        change.put(&keys.at(BOOKED_TURN), time.to_string().as_bytes());
+        let _ = self.try_commit(change).await;
     }
 
     pub(super) async fn pause_for(&self, time: Duration) -> Result<bool, Error> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use althing_engine_api::Error;
 use althing_engine_api::queue::Message;
 use althing_etcd_api::etcdserverpb::RangeResponse;
+use althing_etcd_api::mvccpb::KeyValue;
 
 use super::group::{Change, Conflicts, Group, between};
 use super::head::Head;
@@ -38,9 +39,11 @@ impl Group {
             // The offered message goes last, so that no replaced one is offered.
             if let Some(mut next) = next {
                 let offered = self.offered_before(own, &found[1], &head).await?;
+                offered.iter().for_each(|pair| change.require_unchanged(pair));
+                let offered = offered.map(|pair| Stored::decode(&pair.value)).transpose()?;
                 let has_changed = continue_wait(&mut next, earlier.iter().chain(&offered), ids);
                 if let Some(offered) = offered {
-                    head.claims.remove(&offered.position);
+                    head.listed.remove(&offered.position);
                     change.push(delete(&keys.waiting(offered.slot())));
                     change.unblock(keys, key, Some(next));
                     earlier.push(offered);
@@ -55,8 +58,8 @@ impl Group {
             head.purged += earlier.len() as u64;
             self.count_purges(&mut change, |totals| totals.replaced += earlier.len() as u64)
                 .await?;
-            // Also without a deletion, the conditions prove that the offered one has not moved.
-            change.set_head(keys, &mut head);
+            // Also without a deletion, the conditions prove that the offered one has not returned.
+            change.set_head(keys, &head);
             change.set_tail(keys, &tail);
             if self.commit(change, &mut conflicts).await?.is_some() {
                 total += earlier.len() as u64;
@@ -94,13 +97,14 @@ impl Group {
         position: u64,
         active: &RangeResponse,
         head: &Head,
-    ) -> Result<Option<Stored>, Error> {
-        let is_free = |slot: &Slot| head.claims.get(&slot.position).is_none_or(|it| it.owner == 0);
+    ) -> Result<Option<KeyValue>, Error> {
+        let is_free =
+            |slot: &Slot| head.listed.get(&slot.position).is_none_or(|it| it.claim.owner == 0);
         let slot = active.kvs.first().and_then(|pair| Slot::decode(&pair.value).ok());
         let Some(slot) = slot.filter(|it| it.position < position && is_free(it)) else {
             return Ok(None);
         };
-        Ok(decode_all(&self.store.range(get_key(&self.keys.waiting(slot))).await?)?.pop())
+        Ok(self.store.range(get_key(&self.keys.waiting(slot))).await?.kvs.pop())
     }
 }
 
