@@ -13,10 +13,12 @@ import statistics
 import subprocess
 import tempfile
 import time
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
-from servers import Processes, free_port, start_postgres, start_redis, wait_until
+from servers import Processes, free_port, start_althing, start_postgres, start_redis, wait_until
 
 ROUNDS = 3
 SHORT_TASKS = 2_000
@@ -65,7 +67,11 @@ def pipepart(althing: Path) -> None:
 
 
 def engine(althing: Path) -> None:
-    servers = {"Redis": start_redis, "PostgreSQL": start_postgres}
+    servers: dict[str, Callable[[Processes, int], tuple[int, str]]] = {
+        "Redis": start_redis,
+        "PostgreSQL": start_postgres,
+        "Althing": partial(start_althing, program=althing),
+    }
     for name, start in servers.items():
         with Processes() as processes:
             port = free_port()

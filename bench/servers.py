@@ -43,6 +43,11 @@ def start_postgres(processes: Processes, port: int, *options: str) -> tuple[int,
     return server, url
 
 
+def start_althing(processes: Processes, port: int, program: Path) -> tuple[int, str]:
+    listen = f"--listen-client 127.0.0.1:{port} --listen-peer 127.0.0.1:{free_port()}"
+    return processes.spawn(program, "serve", *listen.split()), f"etcd://127.0.0.1:{port}"
+
+
 def wait_until(is_so: Callable[[], bool]) -> None:
     deadline = time.monotonic() + 120
     while not is_so():
