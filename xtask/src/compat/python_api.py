@@ -44,7 +44,11 @@ def dangling_exports(module: griffe.Object | griffe.Alias) -> Iterator[str]:
 
 
 def is_internal(change: griffe.Breakage) -> bool:
-    """Returns whether a constructor only computes an attribute with another expression."""
+    """Returns whether only a constructor's expression or the private name of a base has changed."""
+    if change.kind is griffe.BreakageKind.CLASS_REMOVED_BASE:
+        # The members that the class has inherited are compared by themselves.
+        return all(str(base).startswith("_") for base in change.old_value)
+
     is_value = change.kind is griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE
     return is_value and change.obj.labels == {"instance-attribute"}
 
