@@ -4,7 +4,7 @@
 //! before it reads a value. Done and dead messages have separate prefixes, because only the former
 //! expire, and only the latter are purged.
 //!
-//! The version of the key `completions` gives each transaction its place in the order of completion.
+//! The version of the key `completions` gives each transaction its place in the second order.
 
 use althing_engine_api::Error;
 use althing_engine_api::queue::{BATCH_BYTES_MAX, Listing, Record, State};

@@ -2,8 +2,8 @@
 //!
 //! The cluster runs no scripts, so a client reads, decides, and writes on condition that what it
 //! has read is unchanged. For a sender or an operator, that is the group's tail or head. For a
-//! consumer, it is only [its messages](claims). [`layout`] lists the keys. Leases are the cluster's.
-//! Delays follow the clocks of the clients.
+//! consumer, it is only [its messages](claims). [`layout`] lists the keys. Leases are the
+//! cluster's. Delays follow the clocks of the clients.
 
 mod changes;
 mod claiming;

@@ -87,13 +87,11 @@ impl Group {
         limit: usize,
     ) -> Result<Vec<Peeked>, Error> {
         let keys = &self.keys;
-        let is_of_claims = stage == Stage::Leased || start.starts_with(&keys.at("held/"));
+        let is_in_held = start.starts_with(&keys.at("held/"));
+        let is_of_claims = stage == Stage::Leased || is_in_held;
         while start.as_bytes() < &end[..] {
             let mut reads = Holdings::reads(keys);
-            if !start.starts_with(&keys.at("held/")) {
-                // No key is in this range.
-                reads[1] = get_key_only(&keys.at("held/"));
-            }
+            reads.truncate(if is_in_held { 2 } else { 1 });
             let Some((head, _, found)) = self.state(reads).await? else { break };
             let holdings = Holdings::decode(&found)?;
             let listed = head.listed.values().filter(|it| holdings.is_live(&it.claim));
