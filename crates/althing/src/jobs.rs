@@ -25,4 +25,4 @@ pub use althing_work::jobs::{
 
 // Only the command and Python need these.
 #[doc(hidden)]
-pub use althing_work::jobs::{CONFLICT_HINT, Crashes, Gate, is_job_name, is_job_queue};
+pub use althing_work::jobs::{CONFLICT_HINT, Crashes, Gate, is_job_name, is_job_queue, watch_list};

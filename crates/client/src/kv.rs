@@ -2,14 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use althing_engine_api::engine::{Condition, Entry, ListedKey, Write};
-use althing_engine_api::engine::{Page, Written, check_name};
-use althing_engine_api::{Error, ErrorKind};
+use althing_engine_api::engine::{Page, Wakes, Written, check_name};
+use althing_engine_api::{Error, ErrorKind, clock};
 use althing_macros::compile_once;
 use futures_util::stream::{self, BoxStream};
+use tokio::time::sleep;
 
 use crate::locks::LockContext;
+
+/// The watch of a worker rests this many times as long as its last read took, up to the limit. So
+/// many workers do not keep a slow engine from catching up.
+const REST_PER_READ: u32 = 20;
+const REST_MAX: Duration = Duration::from_secs(5);
 
 /// The engine's key-value store; created by `Althing::kv`.
 ///
@@ -130,7 +137,8 @@ impl Kv {
 
     /// Returns a watch on the entries whose keys start with `prefix`.
     pub fn watch(&self, prefix: &str) -> KvWatch {
-        KvWatch { context: self.context.clone(), prefix: prefix.to_owned(), known: None }
+        let context = self.context.clone();
+        KvWatch { context, prefix: prefix.to_owned(), known: None, latency: Duration::ZERO }
     }
 }
 
@@ -184,6 +192,8 @@ pub struct KvWatch {
     context: Arc<LockContext>,
     prefix: String,
     known: Option<Vec<Entry>>,
+    /// The time that the last read has taken.
+    latency: Duration,
 }
 
 /// A change of one key, reported by a [`KvWatch`].
@@ -218,6 +228,34 @@ impl KvWatch {
 
             if is_first || !changes.is_empty() {
                 return Ok(changes);
+            }
+        }
+    }
+
+    /// Like [`Self::changed`], for a watch that each of many workers keeps all day. It rests for
+    /// `interval` before each read but the first, and an engine without notifications gets no
+    /// further requests. An error counts as a change.
+    #[doc(hidden)]
+    #[compile_once]
+    pub async fn changed_at_most_every(&mut self, interval: Duration) {
+        let engine = self.context.engine();
+        loop {
+            if let Some(known) = &self.known {
+                sleep(interval.max((self.latency * REST_PER_READ).min(REST_MAX))).await;
+                let is_notified = engine.guarantees().wakes == Wakes::Told;
+                if is_notified && engine.wait_changed(&self.prefix, known).await.is_err() {
+                    return;
+                }
+            }
+
+            let start = clock::now();
+            let now = engine.list(&self.prefix).await;
+            self.latency = clock::since(start);
+
+            let is_changed = now.as_ref().ok().is_none_or(|now| self.known.as_ref() != Some(now));
+            self.known = Some(now.unwrap_or_default());
+            if is_changed {
+                return;
             }
         }
     }

@@ -10,6 +10,11 @@ use futures_util::future::BoxFuture;
 use super::Redis;
 use super::wait_queues::microseconds;
 
+/// The keys whose changes `state.lua` repeats on a channel of their own.
+const JOB_PREFIXES: [&str; 2] = ["althing/jobs/", "althing/job-drains/"];
+/// Older clients do not repeat them, so a watch of these keys also polls at this interval.
+const JOB_POLL_US: u64 = 10_000_000;
+
 #[async_trait]
 #[prove_send_once]
 impl Entries for Redis {
@@ -57,11 +62,14 @@ impl Entries for Redis {
         known: &'a [Entry],
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let listener = self.server.register_listener(["entries".to_owned()], prefix);
+            let is_of_jobs = JOB_PREFIXES.iter().any(|start| prefix.starts_with(start));
+            let channel = if is_of_jobs { "entries:jobs" } else { "entries" };
+            let listener = self.server.register_listener([channel.to_owned()], prefix);
             loop {
                 self.server.subscribe(&listener).await?;
                 let found: Vec<RawEntry> = self.server.run_script("list", prefix).await?;
-                let last_us = found.iter().filter_map(|found| u64::try_from(found.3).ok()).min();
+                let ends = found.iter().filter_map(|found| u64::try_from(found.3).ok());
+                let last_us = ends.chain(is_of_jobs.then_some(JOB_POLL_US)).min();
                 let is_as_known = found.into_iter().map(to_entry).eq(known.iter().cloned());
                 if !is_as_known || self.wait_for_wakeup(&listener, last_us).await {
                     return Ok(());

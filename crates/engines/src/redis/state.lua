@@ -15,6 +15,14 @@
 --   :entry:KEY         the fields of one entry
 --
 -- The channels are `:gone:TOKEN` for one member, `:line:RESOURCE` for a queue, and `:entries`.
+-- `:entries:jobs` repeats the keys that the workers of jobs watch, who so hear no other write.
+
+local function announce_entry(key)
+  tell('entries', key)
+  if key:find('^althing/jobs/') or key:find('^althing/job%-drains/') then
+    tell('entries:jobs', key)
+  end
+end
 
 local function vacate(claim)
   local place = root .. 'place:' .. claim
@@ -40,7 +48,7 @@ end
 local function remove(key)
   call('DEL', root .. 'entry:' .. key)
   call('ZREM', root .. 'entries', key)
-  tell('entries', key)
+  announce_entry(key)
 end
 
 -- Removes a lease with its members, or an entry.
@@ -283,7 +291,7 @@ function operations.write(key, expected, length, value)
   if length ~= '0' then
     call('ZADD', root .. 'ends', text(now + length), 'entry:' .. key)
   end
-  tell('entries', key)
+  announce_entry(key)
   return last
 end
 

@@ -20,7 +20,7 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use althing_client::Client;
-use althing_client::kv::Entry;
+use althing_client::kv::{Entry, KvWatch};
 use althing_engine_api::Error;
 use althing_engine_api::engine::Page;
 pub use attachment::{Attachment, Limits};
@@ -215,6 +215,11 @@ impl<I: DeserializeOwned + Send + 'static, O: DeserializeOwned + Send + 'static>
 
 /// A stream of finished tasks. It holds at most a few pages of them in memory.
 pub type Results<I, O> = BoxStream<'static, Result<Finished<I, O>, Error>>;
+
+/// Returns a watch that reports each change of the [list] of jobs.
+pub fn watch_list(client: &Client) -> KvWatch {
+    client.kv().watch(record::KEY_PREFIX)
+}
 
 impl<I, O> Clone for Job<I, O> {
     fn clone(&self) -> Self {

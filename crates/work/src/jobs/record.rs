@@ -1,6 +1,6 @@
 //! The key that describes a job, and the queues that hold its tasks.
 
-use althing_client::kv::Write;
+use althing_client::kv::{KvWatch, Write};
 use althing_client::{Client, Group};
 use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
@@ -101,6 +101,11 @@ impl JobStore {
     /// Returns the job `name` on the same engine.
     pub(super) fn for_other_job(&self, name: &str) -> Self {
         Self::new(&self.client, name)
+    }
+
+    /// Returns a watch that reports each change of the record.
+    pub(super) fn watch(&self) -> KvWatch {
+        self.client.kv().watch(&format!("{KEY_PREFIX}{}", self.name))
     }
 
     /// Returns the group that the job's workers join, each with the name of its machine.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_client::Guard;
+use althing_client::kv::KvWatch;
 use althing_engine_api::backoff::Backoff;
 use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
@@ -38,6 +39,9 @@ const STATE_POLL_INTERVALS: (Duration, Duration) =
     (Duration::from_millis(20), Duration::from_millis(500));
 /// The longest such interval for a job that can halt.
 const HALT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// A worker without a task waits this long for each task that runs elsewhere, up to the limit.
+const PAUSE_PER_RUNNING_TASK: Duration = Duration::from_millis(5);
+const CROWDED_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How long a worker waits for a task of one partition before it tries the next.
 const PARTITION_WAIT: Duration = Duration::from_millis(30);
 /// How long a worker keeps all slots for a task that must run alone, which another may have taken.
@@ -297,6 +301,7 @@ impl JobSource {
         let mut backoff = Backoff::new(STATE_POLL_INTERVALS.0, STATE_POLL_INTERVALS.1);
         let mut membership = None;
         let mut previous = None;
+        let mut watch = store.watch();
 
         loop {
             // This also sees the failures that no worker stores, and those before the last input.
@@ -318,9 +323,45 @@ impl JobSource {
                 backoff.reset();
             }
 
+            // The more tasks run, the more workers ask, and the less near is the end.
+            let running = u32::try_from(status.running).unwrap_or(u32::MAX);
+            let shortest = PAUSE_PER_RUNNING_TASK.saturating_mul(running).min(CROWDED_PAUSE_MAX);
             previous = Some(status);
-            let longest = record.settings.halt.map_or(Duration::MAX, |_| HALT_CHECK_INTERVAL);
-            let _ = timeout(backoff.next_pause().min(longest), changes.changed()).await;
+
+            let pause = async {
+                match record.settings.halt {
+                    Some(_) => sleep(backoff.next_pause().min(HALT_CHECK_INTERVAL)).await,
+                    None if record.partitions > 1 => backoff.pause().await,
+                    None => {
+                        self.wait_for_news(&mut watch, backoff.next_pause().max(shortest)).await
+                    }
+                }
+            };
+            tokio::select! {
+                () = pause => {}
+                _ = changes.changed() => {}
+            }
+        }
+    }
+
+    /// Waits until the record changes, or `pause` has passed and no task runs here. While one does,
+    /// the job cannot finish.
+    async fn wait_for_news(&self, watch: &mut KvWatch, pause: Duration) {
+        let is_idle = async {
+            sleep(pause).await;
+            while self.job.run.has_running_attempt() {
+                sleep(HALT_CHECK_INTERVAL).await;
+            }
+        };
+        let has_changed = async {
+            while !self.job.run.has_running_attempt() {
+                sleep(HALT_CHECK_INTERVAL).await;
+            }
+            watch.changed_at_most_every(STATE_POLL_INTERVALS.1).await;
+        };
+        tokio::select! {
+            () = is_idle => {}
+            () = has_changed => {}
         }
     }
 

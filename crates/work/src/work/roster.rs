@@ -38,6 +38,8 @@ pub(crate) struct RosterSection {
     first_pause: Duration,
     /// The interval at which a worker publishes its changes and looks for a request.
     interval: Duration,
+    /// Whether it looks only after a change. At a long interval, a watch costs as much.
+    watches_requests: bool,
     /// How long a dead worker stays in the list.
     lease: Duration,
 }
@@ -49,6 +51,7 @@ pub(crate) const JOB_WORKERS: RosterSection = RosterSection {
     requests: "althing/job-drains/",
     first_pause: Duration::from_millis(200),
     interval: Duration::from_secs(1),
+    watches_requests: true,
     lease: Duration::from_secs(15),
 };
 const OTHER_WORKERS: RosterSection = RosterSection {
@@ -56,6 +59,7 @@ const OTHER_WORKERS: RosterSection = RosterSection {
     requests: "althing/drains/",
     first_pause: Duration::from_secs(1),
     interval: Duration::from_secs(5),
+    watches_requests: false,
     lease: Duration::from_secs(60),
 };
 
@@ -335,12 +339,21 @@ impl Membership {
         sleep(section.first_pause).await;
 
         loop {
-            match self.publish_and_handle_drain(&mut guard, &mut published).await {
-                Err(error) if error.kind() == ErrorKind::Unsupported => return pending().await,
-                Err(error) => logging::debug!(%error, "cannot update the list of workers"),
-                Ok(()) => {}
+            let joined = self.join_unless_listed(&mut guard, &mut published).await;
+            match (joined, &*guard) {
+                (Ok(()), Some(guard)) => tokio::select! {
+                    biased;
+                    () = self.publish_until_lost(guard, &mut published) => {}
+                    never = self.obey_drain_requests(guard) => match never {},
+                },
+                (Err(error), _) if error.kind() == ErrorKind::Unsupported => {
+                    return pending().await;
+                }
+                (joined, _) => {
+                    log_failure(joined);
+                    sleep(section.interval).await;
+                }
             }
-            sleep(section.interval).await;
         }
     }
 
@@ -357,7 +370,7 @@ impl Membership {
         let _ = timeout(LEAVE_TIMEOUT, leave).await;
     }
 
-    async fn publish_and_handle_drain(
+    async fn join_unless_listed(
         &self,
         guard: &mut Option<Guard>,
         published: &mut Vec<u8>,
@@ -370,19 +383,43 @@ impl Membership {
         }
         guard.take_if(|guard| guard.check().is_err());
 
-        let Some(guard) = guard else {
+        if guard.is_none() {
             *published = self.payload();
             let group = client.group(section.group);
             *guard = Some(group.join(&published).lease(section.lease).await?);
-            return Ok(());
-        };
-
-        let payload = self.payload();
-        if payload != *published {
-            guard.set_payload(&payload).await?;
-            *published = payload;
         }
         Ok(())
+    }
+
+    async fn publish_until_lost(&self, guard: &Guard, published: &mut Vec<u8>) {
+        loop {
+            sleep(self.publisher.section.interval).await;
+            if guard.check().is_err() {
+                return;
+            }
+
+            let payload = self.payload();
+            if payload != *published {
+                log_failure(guard.set_payload(&payload).await.map(|()| *published = payload));
+            }
+        }
+    }
+
+    async fn obey_drain_requests(&self, guard: &Guard) -> Infallible {
+        let Publisher { client, section, .. } = &*self.publisher;
+        let mut watch = client.kv().watch(&section.drain_request_key(guard.token()));
+        let mut has_failed = false;
+        loop {
+            if section.watches_requests && !has_failed {
+                watch.changed_at_most_every(section.interval).await;
+            } else {
+                sleep(section.interval).await;
+            }
+
+            let handled = self.publisher.handle_drain_request(guard, &self.worker).await;
+            has_failed = handled.is_err();
+            log_failure(handled);
+        }
     }
 
     fn payload(&self) -> Vec<u8> {
@@ -416,5 +453,11 @@ impl Membership {
                 self.jobs.as_ref().map_or_else(|| entry["sources"].clone(), |jobs| jobs());
         }
         entry.to_string().into_bytes()
+    }
+}
+
+fn log_failure(result: Result<(), Error>) {
+    if let Err(error) = result {
+        logging::debug!(%error, "cannot update the list of workers");
     }
 }

@@ -91,6 +91,11 @@ impl SourceRunner {
         finish
     }
 
+    #[cfg(feature = "jobs")]
+    pub(crate) fn has_running_attempt(&self) -> bool {
+        self.activity.running.load(Ordering::Relaxed) > 0
+    }
+
     pub(crate) fn interrupt(&self) {
         self.is_interrupted.send_replace(true);
     }

@@ -2,16 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::mem::take;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use althing::kv::KvWatch;
 use althing::{Althing, Error};
 use althing_command_jobs::stored::{CommandJob, Description};
 use althing_command_jobs::template::DEFAULT_SHELL;
 use althing_command_jobs::worker::{Assignment, Machine};
 use clap::Args;
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::{FuturesUnordered, unfold};
+use futures_util::{Stream, StreamExt as _};
 
 use super::connection::Connection;
 use super::machine::MachineArguments;
@@ -26,7 +29,7 @@ use crate::outcome::Outcome;
 use crate::output::{Format, confirm, note, printable, warn};
 use crate::worker::CommandWorker;
 
-/// The interval at which a worker looks for new jobs.
+/// The shortest interval at which a worker looks for new jobs.
 const LIST_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause before a worker tries a job again that failed to start.
 const ERROR_PAUSE: Duration = Duration::from_secs(10);
@@ -123,15 +126,20 @@ async fn find_jobs(worker: &Worker<'_>) -> Result<(), Error> {
     // The revision of each job when it was last started, or `None` while it runs.
     let mut seen: BTreeMap<String, Option<u64>> = BTreeMap::new();
     let mut idle_since = Instant::now();
-    let mut listing = Box::pin(worker.list(Duration::ZERO));
+    let mut listings = pin!(worker.listings(Duration::ZERO));
+    // A job that has just ended may have left work behind, which only a new listing shows.
+    let mut is_listed = false;
     let outcome = loop {
         tokio::select! {
             () = worker.stopping() => break Ok(()),
             Some((name, revision)) = running.next() => {
                 seen.insert(name, revision);
                 idle_since = Instant::now();
+                if take(&mut is_listed) {
+                    listings.set(worker.listings(LIST_INTERVAL));
+                }
             }
-            jobs = &mut listing => {
+            Some(jobs) = listings.next() => {
                 let jobs = match jobs {
                     Ok(jobs) => jobs,
                     Err(error) => break Err(error),
@@ -145,12 +153,15 @@ async fn find_jobs(worker: &Worker<'_>) -> Result<(), Error> {
                         running.push(worker.serve(name, revision));
                     }
                 }
-                let has_waited = arguments.wait.is_some_and(|it| idle_since.elapsed() > it);
-                if running.is_empty() && (has_waited || is_draining || arguments.until_done) {
-                    break Ok(());
-                }
-                listing.set(worker.list(LIST_INTERVAL));
+                is_listed = true;
             }
+            () = tokio::time::sleep(LIST_INTERVAL) => {}
+        }
+
+        let has_waited = arguments.wait.is_some_and(|it| idle_since.elapsed() > it);
+        let is_over = has_waited || worker.machine.is_draining() || arguments.until_done;
+        if is_listed && running.is_empty() && is_over {
+            break Ok(());
         }
     };
     worker.commands.worker.stop();
@@ -197,9 +208,21 @@ impl Worker<'_> {
         std::future::pending().await
     }
 
-    /// Returns the revisions of the wanted jobs after `pause`.
-    async fn list(&self, pause: Duration) -> Result<BTreeMap<String, u64>, Error> {
-        tokio::time::sleep(pause).await;
+    /// Returns the wanted jobs after `pause`, and then after each change.
+    fn listings(
+        &self,
+        pause: Duration,
+    ) -> impl Stream<Item = Result<BTreeMap<String, u64>, Error>> {
+        let next = move |(mut watch, pause): (KvWatch, Duration)| async move {
+            tokio::time::sleep(pause).await;
+            watch.changed_at_most_every(LIST_INTERVAL).await;
+            Some((self.list().await, (watch, Duration::ZERO)))
+        };
+        unfold((althing::jobs::watch_list(&self.althing), pause), next)
+    }
+
+    /// Returns the revisions of the wanted jobs.
+    async fn list(&self) -> Result<BTreeMap<String, u64>, Error> {
         let only = &self.arguments.only;
         let jobs = self.althing.list_jobs().await?.into_iter();
         Ok(jobs.filter(|(name, _)| only.is_empty() || only.contains(name)).collect())
@@ -247,7 +270,7 @@ impl Worker<'_> {
             while job.status().await.ok().flatten().is_some_and(|it| it.total.is_none()) {
                 tokio::time::sleep(LIST_INTERVAL).await;
             }
-            self.list(Duration::ZERO).await.ok()?.get(name).copied()
+            self.list().await.ok()?.get(name).copied()
         };
         tokio::select! {
             revision = tokio::time::timeout(ERROR_PAUSE, complete) => revision.ok()?,
