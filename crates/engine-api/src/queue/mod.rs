@@ -254,6 +254,10 @@ pub trait Subscription: fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// Says that no claim follows the last [wait](Self::idle) for now. An engine that has woken
+    /// only this consumer for a message wakes another.
+    async fn step_aside(&self) {}
+
     /// Returns whether its claims check [`ClaimOptions::pace`].
     fn checks_pace(&self) -> bool {
         false

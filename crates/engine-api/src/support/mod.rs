@@ -5,6 +5,7 @@ pub mod consuming;
 pub mod cursor;
 pub mod hash;
 pub mod idle;
+pub mod line;
 pub mod logging;
 pub mod login;
 pub mod member_names;

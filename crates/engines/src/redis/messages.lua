@@ -21,12 +21,14 @@
 --     :results       position -> result
 --     :finished, :completed, :dead   the outcomes by position, by completion, and the dead ones
 --     :retained      done messages by the end of their retention
+--     :idle          the line of `support/line.rs`: the idle consumers, by the time they joined
 --
--- The channel `:q:QUEUE/GROUP` announces messages.
+-- The channel `:q:QUEUE/GROUP` wakes all consumers, and that with `:idle:ID` calls one. Those that
+-- stand in line also subscribe to that with `:idle`, which only counts them.
 
 local SUFFIXES = { '', ':stream', ':waiting', ':blocked', ':leased', ':claims', ':names', ':sizes',
   ':ids', ':active', ':behind', ':outcomes', ':results', ':finished', ':completed', ':dead',
-  ':retained' }
+  ':retained', ':idle' }
 -- Maximum number of messages that one call changes, so that other clients do not wait long.
 local BATCH = 1000
 local BATCH_BYTES = 4 * 1024 * 1024
@@ -36,6 +38,12 @@ local SMALL = 4096
 local GENERATED = '^auto~'
 -- The constants of `support/turns.rs`, in microseconds.
 local BOOKING_HORIZON, LATENESS_MAX = 2000000, 100000
+-- `POLL_MAX` of `support/line.rs`, in microseconds.
+local POLL_MAX = 16000000
+-- Only this many consumers at the front of the line wake when a delay ends.
+local FRONT = 4
+-- The most consumers in a line. Those that have crashed stay in it until they are at the front.
+local LINE_MAX = 10000
 
 local name = ARGV[2]
 local group = root .. 'q:' .. (name or '')
@@ -56,7 +64,30 @@ local function add(counter, count)
   return count > 0 and call('HINCRBY', group, counter, count)
 end
 
-local function announce()
+-- Calls consumers from the front of the line. One that no longer subscribes does not count.
+local function call_idle(count)
+  for _ = 1, BATCH do
+    local id = count > 0 and call('ZRANGE', group .. ':idle', -1, -1)[1]
+    if not id then
+      return
+    end
+    call('ZREM', group .. ':idle', id)
+    count = count - (tell('q:' .. name .. ':idle:' .. id) == 0 and 0 or 1)
+  end
+end
+
+-- Returns whether all subscribers stand in line. Older consumers do not. A cluster counts only
+-- those of one node, and a user may lack the right to ask.
+local function has_line()
+  local counts = not IS_CLUSTER and redis.pcall('PUBSUB', 'NUMSUB', group, group .. ':idle')
+  return counts and not counts.err and counts[2] > 0 and counts[2] == counts[4]
+end
+
+-- Wakes this many consumers, or else all.
+local function announce(count)
+  if count and has_line() then
+    return call_idle(count)
+  end
   tell('q:' .. name)
 end
 
@@ -229,7 +260,29 @@ local function store(is_stored)
   bulk('ZADD', ':waiting', waiting)
   add('sent', sent - before)
   add('duplicates', (#ARGV - 2) / 2 - (sent - before))
-  announce()
+  announce(sent - before)
+end
+
+-- QUEUE, then the metadata and body of each message. Returns the number of duplicates.
+local function send()
+  local names = groups_of(name)
+  local is_new, is_stored, duplicates = #names == 0, {}, (#ARGV - 2) / 2
+  for _, found in ipairs(is_new and { name .. '/default' } or names) do
+    name, group = found, root .. 'q:' .. found
+    if is_new then
+      create()
+    end
+    store(is_stored)
+  end
+  for _ in pairs(is_stored) do
+    duplicates = duplicates - 1
+  end
+  return duplicates
+end
+
+-- Each call creates the functions below anew, which would take a quarter of the time of a send.
+if ARGV[1] == 'send' then
+  return respond(send())
 end
 
 -- Returns the positions to claim: expired leases, then ready messages. Also returns the time at
@@ -301,7 +354,7 @@ local function remove(position, suffix, retention)
     call('ZREM', group .. ':behind', keys[1] .. '\n' .. position)
   elseif suffix ~= ':dead' then
     unblock_next(keys[1])
-    announce()
+    announce(1)
   end
   local keeps_id = retention and ids[1] ~= '' and not string.find(ids[1], GENERATED)
   if keeps_id then
@@ -390,6 +443,32 @@ local function current(first, step)
   return positions, attempts, ready_at
 end
 
+-- Returns the number of consumers before one that has found nothing.
+local function join_line(id)
+  local line = group .. ':idle'
+  local joined = id ~= '' and call('ZSCORE', line, id)
+  if joined then
+    local front = call('ZRANGE', line, -1, -1)[1]
+    if front ~= id and redis.pcall('PUBSUB', 'NUMSUB', line .. ':' .. front)[2] == 0 then
+      call('ZREM', line, front)
+    end
+    return call('ZCOUNT', line, '(' .. joined, '+inf')
+  elseif id ~= '' and call('EXISTS', group) == 1 then
+    call('ZADD', line, text(now), id)
+    bulk('ZREM', ':idle', call('ZRANGE', line, 0, -LINE_MAX))
+  end
+  return 0
+end
+
+-- A consumer that has messages no longer watches the waiting ones, so it calls others for them.
+local function leave_line(id)
+  if call('EXISTS', group .. ':idle') == 1 then
+    call('ZREM', group .. ':idle', id)
+    local due = next_due({ ':waiting' }, 0) or POLL_MAX
+    call_idle(due <= 0 and 2 or due < POLL_MAX and 1 or 0)
+  end
+end
+
 local operations = {}
 
 function operations.create()
@@ -410,47 +489,34 @@ function operations.groups()
   return call('ZRANGE', root .. 'queues', 0, -1)
 end
 
--- QUEUE, then the metadata and body of each message. Returns the number of duplicates.
-function operations.send()
-  local names = groups_of(name)
-  local is_new, is_stored, duplicates = #names == 0, {}, (#ARGV - 2) / 2
-  for _, found in ipairs(is_new and { name .. '/default' } or names) do
-    name, group = found, root .. 'q:' .. found
-    if is_new then
-      create()
-    end
-    store(is_stored)
-  end
-  for _ in pairs(is_stored) do
-    duplicates = duplicates - 1
-  end
-  return duplicates
-end
-
--- GROUP LIMIT LEASE ATTEMPTS_MAX REASON INTERVAL BURST [RUNNING_MAX]. Returns the token, the
--- position, attempt, metadata and body of each message, the messages that have died, and whether
--- the claim is too early. Without messages, the first value is the microseconds until the next
--- turn, or until a delay or a lease ends.
+-- GROUP LIMIT LEASE ATTEMPTS_MAX REASON INTERVAL BURST CONSUMER [RUNNING_MAX]. Returns the token,
+-- the position, attempt, metadata and body of each message, the messages that have died, and the
+-- consumer's rank in the line, or -1 if the claim is too early. Without messages, the first value
+-- is the microseconds until the next turn, or until a delay or a lease ends.
 function operations.claim()
   local interval, positions, ready_at, buried = tonumber(ARGV[7]), {}, {}, {}
   local turns, turn = admit(interval, tonumber(ARGV[8]))
   if turns == 0 then
-    return { turn - now, {}, {}, 1 }
+    call('ZREM', group .. ':idle', ARGV[9])
+    return { turn - now, {}, {}, -1 }
   end
   local limit = math.min(tonumber(ARGV[3]), turns)
-  if ARGV[9] then
-    limit = math.min(limit, ARGV[9] - count_later(':leased'))
+  if ARGV[10] then
+    limit = math.min(limit, ARGV[10] - count_later(':leased'))
   end
   if limit > 0 and not call('HGET', group, 'paused') then
     positions, ready_at = due_messages(limit, tonumber(ARGV[5]), ARGV[6], buried)
   end
   if #positions == 0 then
     forget_expired()
-    return { next_due({ ':leased', ':waiting' }, '(' .. text(now)) or 2 ^ 50, {}, buried, 0 }
+    local rank = join_line(ARGV[9])
+    local watched = { ':leased', rank < FRONT and ':waiting' or nil }
+    return { next_due(watched, '(' .. text(now)) or 2 ^ 50, {}, buried, rank }
   elseif turn then
     call('HSET', group, 'last_turn', text(turn + (#positions - 1) * interval))
   end
   bulk('ZREM', ':waiting', positions)
+  leave_line(ARGV[9])
   local token, lease_end = next_number(), text(now + ARGV[4])
   local earlier, prefix = bulk('HMGET', ':claims', positions), text(token) .. ' '
   local leased, claims, messages = {}, {}, {}
@@ -470,6 +536,14 @@ function operations.claim()
   return { token, messages, buried, 0 }
 end
 
+-- GROUP CONSUMER. One that is not in the line has been called.
+function operations.step_aside()
+  if call('ZREM', group .. ':idle', ARGV[3]) == 0 then
+    call_idle(1)
+  end
+  leave_line(ARGV[3])
+end
+
 -- GROUP LEASE, then the position and token of each delivery. Returns a `1` or `0` for each.
 function operations.renew()
   local positions, attempts = current(4, 2)
@@ -485,7 +559,7 @@ end
 
 -- GROUP RETENTION, then the position, token, outcome and result of each delivery. An outcome is `+`
 -- (done), `-REASON` (dead), `<` (release) or the delay of a retry. A result starts with `=`.
-function operations.settle(is_postponed)
+function operations.settle(is_postponed, is_limited)
   local positions, attempts, ready_at = current(4, 4)
   local ids, keys = names_of(positions)
   local is_stored, ended, finished, dropped, unnamed, done = {}, {}, {}, {}, {}, 0
@@ -529,22 +603,22 @@ function operations.settle(is_postponed)
   bulk('HDEL', ':ids', generated)
   drop_messages(dropped)
   add('done', done)
-  if #finished < #ended or has_keys then
-    announce()
+  if is_limited or has_keys then
+    announce(#ended)
+  elseif #finished < #ended then
+    announce(#ended - #finished)
   end
   return table.concat(is_stored)
 end
 
--- Like `settle`, but always wakes the consumers, which may be waiting because of RUNNING_MAX.
+-- Like `settle`, but always wakes consumers, which may be waiting because of RUNNING_MAX.
 function operations.settle_and_announce()
-  announce()
-  return operations.settle()
+  return operations.settle(false, true)
 end
 
 -- Like `settle_and_announce`, but a retry costs no attempt.
 function operations.postpone()
-  announce()
-  return operations.settle(true)
+  return operations.settle(true, true)
 end
 
 -- GROUP, then the position and token of each delivery. Returns a `1` or `0` for each.

@@ -13,7 +13,8 @@ use althing_engine_api::queue::{
 };
 use althing_engine_api::support::consuming::{claim_or_wait, log_burial};
 use althing_engine_api::support::cursor::Cursor;
-use althing_engine_api::support::idle::{Idle, SAFETY_POLL};
+use althing_engine_api::support::idle::Idle;
+use althing_engine_api::support::line::poll_interval;
 use althing_engine_api::support::turns;
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind};
@@ -21,6 +22,7 @@ use althing_macros::prove_send_once;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use redis::{FromRedisValue, RedisWrite, Script, ToRedisArgs};
+use tokio::time::timeout;
 
 use super::directory::Directory;
 use super::pubsub::Listener;
@@ -28,6 +30,7 @@ use super::server::Server;
 use super::wait_queues::microseconds;
 
 static GUARANTEES: QueueGuarantees = QueueGuarantees::complete(Wakes::Told);
+const STEP_ASIDE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The queues of one client.
 #[derive(Clone, Debug)]
@@ -130,7 +133,9 @@ impl MessageQueues for Queues {
         settings: &ConsumerSettings,
     ) -> Result<Arc<dyn Subscription>, Error> {
         self.create_group(group).await?;
-        let listener = self.server.register_queue_listener(group);
+        let has_line = !self.server.is_cluster();
+        let id = if has_line { format!("{:x}", rand::random::<u64>()) } else { String::new() };
+        let listener = self.server.register_queue_listener(group, &id);
         let queues = self.clone();
         let group = group.clone();
         let settings = settings.clone();
@@ -139,6 +144,8 @@ impl MessageQueues for Queues {
             group,
             settings,
             listener,
+            id,
+            rank: Mutex::default(),
             idle: Default::default(),
             is_limited: Default::default(),
             next_turn: Default::default(),
@@ -286,6 +293,10 @@ struct Consumer {
     group: GroupName,
     settings: ConsumerSettings,
     listener: Listener,
+    /// Its name in the line of idle consumers. It is empty in a cluster, which has no line.
+    id: String,
+    /// The number of consumers before it, if its last claim has left it in the line.
+    rank: Mutex<Option<usize>>,
     idle: Idle,
     /// Whether the last claim had a limit of running messages.
     is_limited: AtomicBool,
@@ -320,14 +331,12 @@ impl Subscription for Consumer {
         self.is_limited.store(running_max.is_some(), Ordering::Relaxed);
         let lease = microseconds(self.settings.lease);
         let pace = pace.map_or((0, 0), |pace| (microseconds(pace.interval), pace.burst));
-        let arguments = (limit, lease, attempts_max, LEASE_EXPIRED_REASON, pace, running_max);
-        let (number, messages, buried, is_early): (
-            u64,
-            Vec<StoredClaim>,
-            Vec<(String, u32)>,
-            bool,
-        ) = self.queues.run("claim", &self.group, arguments).await?;
-        *self.next_turn.lock() = is_early.then(|| Duration::from_micros(number));
+        let arguments =
+            (limit, lease, attempts_max, LEASE_EXPIRED_REASON, pace, &self.id, running_max);
+        let (number, messages, buried, rank): (u64, Vec<StoredClaim>, Vec<(String, u32)>, i64) =
+            self.queues.run("claim", &self.group, arguments).await?;
+        *self.next_turn.lock() = (rank < 0).then(|| Duration::from_micros(number));
+        *self.rank.lock() = usize::try_from(rank).ok().filter(|_| messages.is_empty());
         for (id, attempts) in &buried {
             log_burial(&self.group, Some(&**id).filter(|it| !it.is_empty()), *attempts);
         }
@@ -351,9 +360,22 @@ impl Subscription for Consumer {
         Some(Box::pin(async move {
             // Ignores a failed subscription, because the next claim reports a failing server.
             let is_notified = self.queues.server.subscribe(&self.listener).await.is_ok();
-            let poll = options.poll.unwrap_or(SAFETY_POLL);
+            let rank = self.rank.lock().filter(|_| is_notified).unwrap_or(0);
+            let poll = options.poll.unwrap_or_else(|| poll_interval(rank, self.settings.lease));
             self.idle.wait(is_notified, poll, self.listener.notified()).await;
         }))
+    }
+
+    async fn step_aside(&self) {
+        if self.rank.lock().take().is_some() && !self.id.is_empty() {
+            let request = self.queues.run::<()>("step_aside", &self.group, &self.id);
+            // The other consumers also poll.
+            let _ = timeout(STEP_ASIDE_TIMEOUT, request).await;
+        }
+    }
+
+    async fn close(&self) {
+        self.step_aside().await;
     }
 
     fn checks_pace(&self) -> bool {

@@ -31,9 +31,9 @@ local function next_number()
 end
 
 -- Wakes the subscribers. Ignores errors, which would leave the operation half done; waiters also
--- poll.
+-- poll. Returns their number, or the error.
 local function tell(channel, message)
-  redis.pcall('PUBLISH', root .. channel, message or '')
+  return redis.pcall('PUBLISH', root .. channel, message or '')
 end
 
 -- A server whose memory is full refuses a write that allocates, unless the script has already

@@ -168,10 +168,13 @@ impl Server {
         self.events.pubsub.register_listener(channels.collect(), prefix)
     }
 
-    /// Registers a listener for the new messages of `group`. Sends no request.
-    pub(super) fn register_queue_listener(&self, group: &GroupName) -> Listener {
-        let channel = format!("{}:q:{group}", self.queue_root(group.queue()));
-        self.events.pubsub.register_listener(vec![channel], "")
+    /// Registers a listener for the new messages of `group`. It also gets the calls for `id` in the
+    /// group's line, unless that is empty. Sends no request.
+    pub(super) fn register_queue_listener(&self, group: &GroupName, id: &str) -> Listener {
+        let all = format!("{}:q:{group}", self.queue_root(group.queue()));
+        let own = [format!("{all}:idle"), format!("{all}:idle:{id}")];
+        let channels = [all].into_iter().chain(own.into_iter().filter(|_| !id.is_empty()));
+        self.events.pubsub.register_listener(channels.collect(), "")
     }
 
     /// Subscribes to the listener's channels. Afterwards the listener gets every message, or is
@@ -277,5 +280,7 @@ fn build_script(topology: &Topology, replicas: u32, body: &str) -> Script {
         (_, 0) => "primary",
         _ => "replicas",
     };
-    Script::new(&format!("local GUARD = '{guard}'\n{}{body}", include_str!("prelude.lua")))
+    let is_cluster = matches!(topology, Topology::Cluster(_));
+    let settings = format!("local GUARD, IS_CLUSTER = '{guard}', {is_cluster}");
+    Script::new(&format!("{settings}\n{}{body}", include_str!("prelude.lua")))
 }

@@ -101,7 +101,8 @@ impl ConsumerBuilder {
 
     /// Sets the longest interval at which an idle consumer asks the engine. The default is 2
     /// seconds where the engine wakes it, and on PostgreSQL behind a pooler. It is 100 ms
-    /// elsewhere.
+    /// elsewhere. On PostgreSQL and Redis, it grows with the number of idle consumers that a
+    /// message would wake first, up to 16 seconds or half the lease.
     pub const fn poll(mut self, interval: Duration) -> Self {
         self.poll = Some(interval);
         self

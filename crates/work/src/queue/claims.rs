@@ -1,5 +1,6 @@
 //! Claims messages for a consumer, and keeps its subscription and its group in place.
 
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -121,6 +122,7 @@ impl Claimer {
         let mut failures = ConsecutiveFailures::default();
         let mut checked = clock::now();
         let mut is_stale = false;
+        let mut has_waited = false;
         let mut spare = SpareTurns::default();
 
         loop {
@@ -135,7 +137,7 @@ impl Claimer {
                         .or_else(|| state.start_claim(prefetch_max).map(NextAction::Claim)),
                 }
             };
-            let limit = match inventory.wait_until(demand).await {
+            let limit = match self.next_action(&**engine, take(&mut has_waited), demand).await {
                 NextAction::Claim(limit) => limit,
                 NextAction::Subscribe => return,
                 NextAction::Rest(time) => {
@@ -186,8 +188,26 @@ impl Claimer {
             }
             if let Some(idle) = idle {
                 idle.await;
+                has_waited = true;
                 inventory.update_without_waking(|state| state.empty_until = Duration::ZERO);
             }
+        }
+    }
+
+    /// Waits for `demand`. A consumer that `has_waited` may have been woken in place of all others.
+    async fn next_action(
+        &self,
+        engine: &dyn Subscription,
+        has_waited: bool,
+        demand: impl Fn(&mut State) -> Option<NextAction>,
+    ) -> NextAction {
+        let action = self.inventory.update_without_waking(&demand);
+        if has_waited && !matches!(action, Some(NextAction::Claim(_))) {
+            engine.step_aside().await;
+        }
+        match action {
+            Some(action) => action,
+            None => self.inventory.wait_until(demand).await,
         }
     }
 
@@ -215,7 +235,7 @@ impl Claimer {
 
         let mut claimed = engine.claim_with(limit, wait, options).await;
         telemetry::record_receive(&inventory.name, start, &claimed);
-        let mut messages = claimed.as_mut().map(std::mem::take).unwrap_or_default();
+        let mut messages = claimed.as_mut().map(take).unwrap_or_default();
         let count = messages.len();
 
         let term = Term::new(start, inventory.settings.lease);

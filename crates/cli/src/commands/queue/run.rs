@@ -55,8 +55,8 @@ pub(crate) struct RunArguments {
     /// How long the ID of a done message drops duplicates
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = duration::parse)]
     retention: Duration,
-    /// Longest interval at which an idle consumer asks the engine [default: 2s on PostgreSQL, Redis
-    /// and etcd, 100ms elsewhere]
+    /// Longest interval at which an idle consumer asks the engine [default: 2s to 16s on PostgreSQL
+    /// and Redis, 2s on etcd, 100ms elsewhere]
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     poll: Option<Duration>,
     /// Exit after this time without a message
