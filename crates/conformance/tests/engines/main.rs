@@ -5,6 +5,7 @@ mod embedded;
 mod etcd_clients;
 mod forgotten_names;
 mod full_disk;
+mod idle_consumers;
 mod manual;
 mod mysql_server;
 mod postgres_queues;

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use althing::health::{Health, Scope};
 use althing::outbox::{self, Outbox};
 use althing::queue::{Consumer, Message};
+use althing::work::Worker;
 use althing_conformance::bank::retry;
 use althing_conformance::{Deployment, TEST_TIMEOUT, connect, eventually, servers};
 use futures_util::future::try_join_all;
@@ -100,13 +101,13 @@ async fn a_burst_of_sends_shares_notifications_outside_their_transactions() {
 #[ignore = "needs postgres"]
 async fn a_consumer_is_woken_again_after_its_listening_connection_breaks() {
     let (server, client) = start().await;
-    let theirs = connect(&server.url()).await;
+    let theirs = connect(&format!("{}?application_name=consumer", server.url())).await;
     let ours = connect(&server.url()).await;
     let consumer = theirs.queue("mail").consumer().poll(HOUR).start().await.expect("it starts");
-    let cut =
-        "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE query LIKE 'LISTEN%'";
-    for _ in 0..2 {
-        while count(&client, cut).await == 0 {
+    let cut = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
+                WHERE application_name = 'consumer'";
+    for cuts in 0..2 {
+        while calls(&client, "LISTEN").await <= cuts || count(&client, cut).await == 0 {
             assert!(timeout(Duration::from_millis(100), consumer.receive()).await.is_err());
         }
         ours.queue("mail").send("meanwhile").await.expect("stored");
@@ -162,7 +163,7 @@ async fn a_relay_deletes_the_rows_of_many_queues_together() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs postgres"]
 async fn idle_consumers_do_not_all_ask_for_each_message() {
-    const CONSUMERS: u64 = 12;
+    const CONSUMERS: u64 = 30;
     const MESSAGES: u64 = 200;
     let (server, client) = start().await;
     let queue = connect(&server.url()).await.queue("mail");
@@ -183,9 +184,31 @@ async fn idle_consumers_do_not_all_ask_for_each_message() {
     }
     let claims = calls(&client, "queue_take").await.unsigned_abs();
     assert!(claims >= MESSAGES, "{claims} claims");
-    // Each consumer also looks about once a second.
-    let for_messages = claims.saturating_sub(2 * CONSUMERS * began.elapsed().as_secs());
-    assert!(for_messages < MESSAGES * CONSUMERS * 2 / 3, "{claims} claims");
+    // Each consumer also looks at most once a second.
+    let for_messages = claims.saturating_sub(CONSUMERS * began.elapsed().as_secs());
+    assert!(for_messages < MESSAGES * CONSUMERS / 4, "{claims} claims");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
+async fn a_worker_keeps_one_connection_while_it_waits_or_its_tasks_run() {
+    const WORKERS: usize = 6;
+    let (server, client) = start().await;
+    Outbox::open(&server.url()).await.expect("a URL").create_tables().await.expect("created");
+    let queue = connect(&server.url()).await.queue("mail");
+    queue.send_all(vec![Message::new(""); WORKERS / 2]).await.expect("stored");
+
+    let mut workers = tokio::task::JoinSet::new();
+    for _ in 0..WORKERS {
+        let own = connect(&format!("{}?application_name=worker", server.url())).await;
+        let consumer = own.queue("mail").consumer().lease(Duration::from_secs(9)).prefetch(1);
+        let consuming = Worker::new(1).consume(consumer.start().await.expect("it starts"));
+        workers.spawn(own.tasks("mail").relay_during(consuming.run(|_| std::future::pending())));
+    }
+
+    eventually("no lease is renewed", async || calls(&client, "queue_renew(").await > 0).await;
+    let open = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'worker'";
+    eventually("further ones stay", async || count(&client, open).await == WORKERS as i64).await;
 }
 
 /// Returns the buffers that the server has read for `work`.
@@ -206,8 +229,12 @@ async fn scheduled_messages_add_nothing_to_a_health_report() {
     let cost_after_scheduling = async |count| {
         queue.send_all(vec![Message::new("").delay(HOUR); count]).await.expect("stored");
         client.batch_execute("VACUUM ANALYZE").await.expect("it is allowed");
-        health.report().await;
-        buffers(&client, health.report()).await
+        let mut costs = Vec::new();
+        for _ in 0..10 {
+            costs.push(buffers(&client, health.report()).await);
+        }
+        // A connection first reads the catalog, and after five calls it can change its plans.
+        costs[7..].iter().copied().min().expect("three reports")
     };
 
     let first = cost_after_scheduling(15_000).await;

@@ -423,16 +423,19 @@ async fn an_advisory_waiter_survives_a_lost_connection() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs postgres"]
 async fn a_waiter_is_notified_after_its_listener_reconnects() {
-    let (deployment, administrator) = start(&[]).await;
+    let (deployment, administrator) = start(&["shared_preload_libraries=pg_stat_statements"]).await;
+    administrator.batch_execute("CREATE EXTENSION pg_stat_statements").await.expect("installed");
     let one = connect(&deployment.url()).await;
-    let other = connect(&deployment.url()).await;
+    let other = connect(&format!("{}?application_name=waiter", deployment.url())).await;
     let guard = one.lock("lock").acquire().await.expect("the lock is free");
     let waiting = tokio::spawn({
         let lock = other.lock("lock");
         async move { lock.acquire().await }
     });
-    let listens =
-        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query LIKE 'LISTEN%'";
+    let listens = "
+      SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+       WHERE application_name = 'waiter'
+         AND EXISTS (SELECT FROM pg_stat_statements WHERE query LIKE 'LISTEN%')";
     while administrator.query(listens, &[]).await.expect("a response").is_empty() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

@@ -1,5 +1,7 @@
 //! The tasks that transactions have committed, and that no relay has moved to their queue yet.
 
+use std::any::Any;
+
 use async_trait::async_trait;
 
 use super::Message;
@@ -8,7 +10,7 @@ use crate::Error;
 /// The outbox in an engine's own database. It has only the rows that are meant for this engine, and
 /// none if the table is missing or the user may not read it.
 #[async_trait]
-pub trait Unrelayed: Send + Sync {
+pub trait Unrelayed: Any + Send + Sync {
     /// Returns the queue and the body of some of the oldest rows that fit.
     async fn find(
         &self,

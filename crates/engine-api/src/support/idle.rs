@@ -43,18 +43,6 @@ impl Idle {
         }
     }
 
-    /// Lets this time pass before the next [wait](Self::wait).
-    pub async fn rest(&self, time: Duration) {
-        tokio::time::sleep(time).await;
-        let mut state = self.0.lock();
-        state.due_in = state.due_in.map(|due_in| due_in.saturating_sub(time));
-        // The consumer that gets the messages takes the second look.
-        state.previous.get_or_insert(SECOND_LOOK);
-        if state.due_in == Some(Duration::ZERO) {
-            state.previous = Some(SECOND_LOOK);
-        }
-    }
-
     fn next_pause(&self, is_notified: bool, poll: Duration) -> Duration {
         let mut state = self.0.lock();
         // A message that is due but was not delivered is locked by another claim. That claim can

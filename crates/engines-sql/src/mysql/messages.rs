@@ -12,9 +12,10 @@ use async_trait::async_trait;
 use super::driver::MySql;
 use super::{StoredProcedures, migrations};
 use crate::sql::message_requests::{GroupRequest, Request};
-use crate::sql::messages::{self, LocalWakeups, MessageRoutines};
+use crate::sql::messages::{self, MessageRoutines};
 use crate::sql::outbox::Dialect;
 use crate::sql::unrelayed::OwnOutbox;
+use crate::sql::wakeups::LocalWakeups;
 use crate::sql::{Lane, Pool, Row, Value};
 
 /// MariaDB converts a procedure's argument to text at each mention in a statement. A larger batch

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -14,14 +15,15 @@ use tokio::task::AbortHandle;
 use tokio_postgres::config::{Host, TargetSessionAttrs};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{AsyncMessage, Client, Config, Connection, Socket, Statement};
+use tokio_postgres::{AsyncMessage, Client, Config, Connection, Notification, Socket, Statement};
 
 use super::passfile::Passfile;
 use super::pgpool::TO_PRIMARY;
+use super::receiver::Receiver;
 use super::tls::{Stream, Tls};
 use super::{config, errors, role};
 use crate::sql::primary::{Primary, Purpose, ServerId};
-use crate::sql::{Driver, Row, Value};
+use crate::sql::{Driver, ListeningDriver, Row, Value, outbox};
 
 /// Error codes with which connection poolers reject per-session startup options.
 const POOLER_REJECTIONS: [SqlState; 2] =
@@ -37,6 +39,11 @@ const RUNNING_QUERY: &str = "
   SELECT FROM pg_stat_activity WHERE usename = session_user AND CASE state
     WHEN 'active' THEN starts_with(query, $1) AND wait_event_type IS DISTINCT FROM 'Client'
     WHEN 'disabled' THEN wait_event_type IN ('Lock', 'IPC', 'IO') END";
+
+/// Returns a row if three quarters of the server's connections are in use.
+const CROWD_QUERY: &str = "
+  SELECT FROM pg_stat_get_backend_idset()
+  HAVING 4 * count(*) > 3 * current_setting('max_connections')::int";
 
 /// The prefix that marks a query to be prepared once per connection. The argument types of such a
 /// query must not change.
@@ -58,6 +65,7 @@ pub(super) struct Postgres {
     server: String,
     is_behind_pooler: AtomicBool,
     can_prepare: AtomicBool,
+    pub(super) receiver: Arc<Receiver>,
 }
 
 /// A new connection to the primary. Its owner must drive the socket.
@@ -74,6 +82,9 @@ pub(super) struct PoolConnection {
     prepared: HashMap<String, Statement>,
     /// A random number that each query carries. Behind a pooler, no process ID names the session.
     session: u64,
+    receiver: Arc<Receiver>,
+    /// Whether the server sends it notifications.
+    has_listened: bool,
 }
 
 impl Postgres {
@@ -100,6 +111,7 @@ impl Postgres {
             passfile,
             is_behind_pooler: false.into(),
             can_prepare: false.into(),
+            receiver: Arc::default(),
         })
     }
 
@@ -218,7 +230,7 @@ impl Postgres {
         };
         let Opened { client, connection, .. } = self.connect_to_primary(options).await?;
         // The task ends when the client is dropped or the connection times out.
-        althing_spawn::task(drive(connection));
+        althing_spawn::task(drive(connection, |_| ()));
         Ok(client)
     }
 
@@ -245,6 +257,7 @@ impl Drop for PoolConnection {
     fn drop(&mut self) {
         // The task could otherwise wait forever for a response.
         self.task.abort();
+        self.receiver.lose(self.session);
     }
 }
 
@@ -271,9 +284,22 @@ impl Driver for Postgres {
 
     async fn connect(&self) -> Result<(PoolConnection, ServerId), Error> {
         let Opened { client, connection, server } = self.connect_unpooled().await?;
-        let task = althing_spawn::task(drive(connection)).abort_handle();
         let session = rand::random();
-        Ok((PoolConnection { client, task, prepared: HashMap::new(), session }, server))
+        let receiver = self.receiver.clone();
+        let driving = async move {
+            let receiver = scopeguard::guard(receiver, |receiver| receiver.lose(session));
+            drive(connection, |told| receiver.deliver(session, told)).await;
+        };
+
+        let connected = PoolConnection {
+            client,
+            task: althing_spawn::task(driving).abort_handle(),
+            prepared: HashMap::new(),
+            session,
+            receiver: self.receiver.clone(),
+            has_listened: false,
+        };
+        Ok((connected, server))
     }
 
     async fn inspect(&self, connected: &mut PoolConnection) -> Result<ServerId, Error> {
@@ -290,6 +316,11 @@ impl Driver for Postgres {
         query: &str,
         arguments: &[Value],
     ) -> Result<Vec<Row>, Error> {
+        if connected.has_listened && self.listening_session() != Some(connected.session) {
+            connected.client.batch_execute("UNLISTEN *").await.map_err(errors::query_error)?;
+            connected.has_listened = false;
+        }
+
         let is_frequent = query.starts_with(FREQUENT);
         let query = &(label(connected.session) + query);
         // A multi-statement query takes no arguments and returns no rows.
@@ -329,13 +360,42 @@ impl Driver for Postgres {
     fn is_conflict(error: &Error) -> bool {
         matches!(errors::code(error), Some("40001" | "40P01"))
     }
+
+    async fn is_crowded(&self, connected: &mut PoolConnection) -> bool {
+        self.query(connected, CROWD_QUERY, &[]).await.is_ok_and(|rows| !rows.is_empty())
+    }
+
+    fn listening_session(&self) -> Option<u64> {
+        self.receiver.session()
+    }
+
+    fn note_stall(&self, session: u64) {
+        self.receiver.lose(session);
+    }
+}
+
+#[async_trait]
+#[prove_send_once]
+impl ListeningDriver for Postgres {
+    async fn listen(&self, connected: &mut PoolConnection, channel: &str) -> Result<(), Error> {
+        let PoolConnection { client, session, has_listened, .. } = connected;
+        if self.listening_session() == Some(*session) {
+            return client.check_connection().await.map_err(errors::query_error);
+        }
+
+        // The order lets the task that drives the socket report a loss at any time.
+        *has_listened = true;
+        self.receiver.set_session(Some(*session));
+        let listen = format!("LISTEN {channel}; LISTEN {}", outbox::CHANNEL);
+        client.batch_execute(&listen).await.map_err(errors::query_error)
+    }
 }
 
 /// Drives a socket until it closes, or until a wait for the synchronous standby is cancelled.
 ///
 /// The server reports such a commit as a success, after a warning. Closing the connection at the
 /// warning makes the caller see an unknown outcome instead.
-async fn drive(mut connection: Connection<Socket, Stream>) {
+async fn drive(mut connection: Connection<Socket, Stream>, notify: impl Fn(&Notification)) {
     while let Some(message) = poll_fn(|context| connection.poll_message(context)).await {
         match message {
             // Matches the routine's name, because the message depends on the server's language.
@@ -343,6 +403,7 @@ async fn drive(mut connection: Connection<Socket, Stream>) {
                 logging::warn!("a commit may not have reached the standby: {}", notice.message());
                 return;
             }
+            Ok(AsyncMessage::Notification(told)) => notify(&told),
             Ok(_) => {}
             Err(error) => return logging::debug!(%error, "connection to PostgreSQL closed"),
         }

@@ -1,43 +1,52 @@
-//! One shared `LISTEN` connection that wakes the waiters of this process.
+//! Wakes the waiters of this process with the notifications that one pooled connection receives.
 
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
+use althing_engine_api::Error;
 use althing_engine_api::support::logging;
 use althing_engine_api::sync::Mutex;
-use althing_engine_api::{Error, ErrorKind};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_postgres::AsyncMessage;
 
-use super::driver::{Opened, Postgres};
-use super::errors;
-use crate::sql::{Driver as _, Polling, Pool, REQUEST_TIMEOUT, Subscription, Subscriptions, Topic};
+use super::driver::Postgres;
+use super::line::Places;
+use crate::sql::{Polling, Pool, Subscription, Subscriptions, Topic, outbox};
 
 /// Initial and maximum polling interval if notifications are unavailable.
 pub(super) const POLL_INTERVAL_RANGE: (Duration, Duration) =
     (Duration::from_millis(5), Duration::from_millis(250));
 /// A proxy can swallow the connection, and still answer TCP's keepalives.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// How long the connection stays without a subscriber.
+/// How long it listens without a subscriber.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// Keeps a `LISTEN` connection open while there are subscribers.
+/// Keeps a connection of the pool listening while there are subscribers.
 #[derive(Debug)]
 pub(super) struct Listener {
     pool: Arc<Pool<Postgres>>,
     /// The notification channel. `None` behind a connection pooler.
     channel: Option<Arc<str>>,
     subscriptions: Arc<Subscriptions>,
+    pub(super) places: Arc<Places>,
     task: Mutex<Option<AbortHandle>>,
 }
 
 impl Listener {
     pub(super) fn new(pool: Arc<Pool<Postgres>>, channel: Option<&str>) -> Self {
         let channel = channel.map(Arc::from);
-        let subscriptions = Arc::default();
-        Self { pool, channel, subscriptions, task: Mutex::default() }
+        let subscriptions = Arc::<Subscriptions>::default();
+        let places = Arc::<Places>::default();
+
+        let waiters = (subscriptions.clone(), places.clone());
+        pool.driver().receiver.set_dispatch(move |told| {
+            waiters.0.wake(|topic| match topic {
+                Topic::Outbox => told.channel() == outbox::CHANNEL,
+                _ => matches_topic(told.payload(), topic),
+            });
+            waiters.1.hear(told.payload());
+        });
+        Self { pool, channel, subscriptions, places, task: Mutex::default() }
     }
 
     pub(super) fn subscribe(&self, topic: Topic) -> Subscription {
@@ -49,7 +58,8 @@ impl Listener {
             if task.as_ref().is_none_or(AbortHandle::is_finished) {
                 let pool = self.pool.clone();
                 let channel = channel.clone();
-                let listening = listen(pool, channel, self.subscriptions.clone());
+                let listening =
+                    listen(pool, channel, self.subscriptions.clone(), self.places.clone());
                 *task = Some(althing_spawn::task(listening).abort_handle());
             }
         }
@@ -64,6 +74,7 @@ impl Listener {
     /// Wakes the waiters of this process as a notification with this payload would.
     pub(super) fn wake(&self, payload: &str) {
         self.subscriptions.wake(|topic| matches_topic(payload, topic));
+        self.places.anticipate(payload);
     }
 }
 
@@ -75,73 +86,59 @@ impl Drop for Listener {
     }
 }
 
-/// Listens until there have been no subscribers for a while. Reconnects after errors.
-async fn listen(pool: Arc<Pool<Postgres>>, channel: Arc<str>, subscriptions: Arc<Subscriptions>) {
+/// Listens until there have been no subscribers for a while. Listens again after errors.
+async fn listen(
+    pool: Arc<Pool<Postgres>>,
+    channel: Arc<str>,
+    subscriptions: Arc<Subscriptions>,
+    places: Arc<Places>,
+) {
     loop {
+        pool.driver().receiver.set_session(None);
         let received = receive_notifications(&pool, &channel, &subscriptions).await;
+        pool.driver().receiver.set_session(None);
+        places.forget();
         subscriptions.set_push_enabled(false);
+
         let Err(error) = received else { return };
-        logging::debug!(%error, "cannot receive notifications from PostgreSQL; reconnecting");
+        logging::debug!(%error, "cannot receive notifications from PostgreSQL; listening again");
         sleep(Duration::from_millis(rand::random_range(200..1000))).await;
     }
 }
 
-/// Dispatches the notifications of one connection until it fails or is no longer needed.
+/// Returns when the listening connection fails, or is no longer needed.
 async fn receive_notifications(
-    pool: &Pool<Postgres>,
+    pool: &Arc<Pool<Postgres>>,
     channel: &str,
     subscriptions: &Subscriptions,
 ) -> Result<(), Error> {
-    let opened = timeout(REQUEST_TIMEOUT, pool.driver().connect_unpooled()).await;
-    let Opened { client, mut connection, server } =
-        opened.map_err(|_| pool.unreachable_error())??;
-    let dispatch = async {
-        while let Some(message) = poll_fn(|context| connection.poll_message(context)).await {
-            if let AsyncMessage::Notification(told) = message.map_err(errors::query_error)? {
-                subscriptions.wake(|topic| matches_topic(told.payload(), topic));
-            }
-        }
-        Err(pool.unreachable_error())
-    };
-    let supervise = async {
-        answer(client.batch_execute(&format!("LISTEN {channel}"))).await?;
-        subscriptions.set_push_enabled(true);
-        let mut needed_at = Instant::now();
-        while needed_at.elapsed() < IDLE_MAX {
-            sleep(CHECK_INTERVAL).await;
-            answer(client.check_connection()).await?;
-            if !pool.driver().primary().is_current(&server) {
-                return Err(Error::new(ErrorKind::Unreachable, "another server is the primary"));
-            }
-            if !subscriptions.is_empty() {
-                needed_at = Instant::now();
-            }
-        }
-        Ok(())
-    };
-    tokio::select! {
-        broken = dispatch => broken,
-        ended = supervise => ended,
-    }
-}
+    let receiver = &pool.driver().receiver;
+    pool.keep_listening(channel, CHECK_INTERVAL).await?;
+    let session = receiver.session();
+    subscriptions.set_push_enabled(true);
 
-async fn answer(
-    request: impl Future<Output = Result<(), tokio_postgres::Error>>,
-) -> Result<(), Error> {
-    let Ok(answer) = timeout(REQUEST_TIMEOUT, request).await else {
-        logging::warn!("the connection for PostgreSQL's notifications is silent; replacing it");
-        return Err(Error::new(ErrorKind::Unreachable, "the connection is silent"));
-    };
-    answer.map_err(errors::query_error)
+    let mut needed_at = Instant::now();
+    while needed_at.elapsed() < IDLE_MAX {
+        if timeout(CHECK_INTERVAL, receiver.lost()).await.is_err() {
+            pool.keep_listening(channel, CHECK_INTERVAL).await?;
+        }
+        if session.is_none() || receiver.session() != session {
+            return Err(pool.unreachable_error());
+        }
+        if !subscriptions.is_empty() {
+            needed_at = Instant::now();
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether a notification matches a topic. The payload is the token of a removed member (or
-/// 0), a space, and the resource, key or queue that changed.
+/// 0), a space, and the resource, key or queue that changed. [`line`](super::line) has more.
 fn matches_topic(payload: &str, topic: &Topic) -> bool {
     let (token, subject) = payload.split_once(' ').unwrap_or_default();
     match topic {
-        Topic::Any => true,
-        Topic::Queue(name) => subject.strip_prefix("queue/") == Some(name),
+        Topic::Outbox => false,
+        Topic::Queue(name) => token == "0" && subject.strip_prefix("queue/") == Some(name),
         Topic::Removal(_, places) => places.iter().any(|place| token == place.to_string()),
         Topic::Resource(line) => subject
             .split_once('/')

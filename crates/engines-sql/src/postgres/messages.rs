@@ -11,7 +11,7 @@ use super::notifier::Notifier;
 use super::schema::Schema;
 use crate::sql::message_requests::Request;
 use crate::sql::messages::{self, MessageRoutines};
-use crate::sql::outbox::Dialect;
+use crate::sql::outbox::{Dialect, Statements};
 use crate::sql::unrelayed::OwnOutbox;
 use crate::sql::{Row, Value};
 
@@ -22,9 +22,10 @@ const BODY_COLUMN: usize = 6;
 pub(super) async fn open(
     schema: Arc<Schema>,
     notifier: Notifier,
+    outbox: Arc<dyn Statements>,
 ) -> Result<Arc<dyn MessageQueues>, Error> {
     let version = schema.migrate_queues().await?;
-    let outbox = OwnOutbox::new(Arc::new(schema.pool.clone()), Dialect::Postgres, schema.prefix());
+    let outbox = OwnOutbox::new(outbox, Dialect::Postgres, schema.prefix());
     Ok(messages::open(Functions { schema, version }, notifier, outbox))
 }
 

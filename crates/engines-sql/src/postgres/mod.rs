@@ -5,7 +5,7 @@
 //! engine creates missing tables and functions. A transaction-level advisory lock serializes
 //! changes to a wait queue. Fencing tokens come from one sequence, so empty queues need no rows.
 //!
-//! `NOTIFY` wakes waiters through one shared connection, which is open only while there are
+//! `NOTIFY` wakes waiters through one connection of the pool, which listens only while there are
 //! waiters. PostgreSQL serializes commits that notify, so a lock release notifies only if the lock
 //! has a waiter. `LISTEN` does not work behind a connection pooler; waiters poll there.
 //!
@@ -21,6 +21,7 @@ mod client_certificate;
 mod config;
 mod driver;
 mod errors;
+mod line;
 mod listener;
 mod messages;
 pub(crate) mod migrations;
@@ -28,6 +29,7 @@ mod notifier;
 mod obstruction;
 mod passfile;
 mod pgpool;
+mod receiver;
 mod release_batch;
 mod role;
 mod schema;
@@ -111,13 +113,14 @@ pub(crate) async fn migrate(url: &mut EngineUrl, series: &Series) -> Result<(), 
 /// Returns a pool for the statements of an outbox. Does not connect.
 pub(crate) fn statements(url: &mut EngineUrl) -> Result<Arc<dyn Statements>, Error> {
     let pool = Pool::new(application_driver(url, "althing_outbox")?);
-    Ok(Arc::new(OutboxConnections { listener: Listener::new(pool.clone(), Some(CHANNEL)), pool }))
+    let listener = Arc::new(Listener::new(pool.clone(), Some(CHANNEL)));
+    Ok(Arc::new(OutboxConnections { pool, listener }))
 }
 
 #[derive(Debug)]
 struct OutboxConnections {
     pool: Arc<Pool<driver::Postgres>>,
-    listener: Listener,
+    listener: Arc<Listener>,
 }
 
 #[async_trait]
@@ -128,7 +131,7 @@ impl Statements for OutboxConnections {
     }
 
     fn listen(&self) -> Option<Subscription> {
-        Some(self.listener.subscribe(Topic::Any))
+        Some(self.listener.subscribe(Topic::Outbox))
     }
 }
 
@@ -196,7 +199,8 @@ impl Server for StoredFunctions {
 
     async fn queues(&self) -> Result<Arc<dyn MessageQueues>, Error> {
         let notifier = Notifier::new(&self.pool, self.schema.prefix(), &self.listener);
-        messages::open(self.schema.clone(), notifier).await
+        let outbox = OutboxConnections { pool: self.pool.clone(), listener: self.listener.clone() };
+        messages::open(self.schema.clone(), notifier, Arc::new(outbox)).await
     }
 
     fn listen(&self, topic: Topic) -> Subscription {

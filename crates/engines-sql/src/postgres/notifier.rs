@@ -4,12 +4,13 @@
 //! that lock while the disk syncs, so all such commits take turns. A transaction that only notifies
 //! does not wait for the disk. A client runs one such transaction at a time, for all its queues.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use althing_engine_api::engine::Wakes;
+use althing_engine_api::queue::GroupName;
 use althing_engine_api::support::idle::{SAFETY_POLL, SECOND_LOOK};
 use althing_engine_api::support::logging;
 use althing_engine_api::sync::Mutex;
@@ -20,8 +21,9 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use super::driver::{FREQUENT, Postgres};
+use super::line::{self, Place};
 use super::listener::Listener;
-use crate::sql::messages::Wakeups;
+use crate::sql::wakeups::{Called, Line, Wakeups};
 use crate::sql::{Effect, Lane, Pool, Subscription, Topic, Value};
 
 /// The pause after a notification. It doubles while each one stands for several changes.
@@ -46,14 +48,17 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     next: Batch,
-    /// When the recent notifications were started, by payload.
+    /// When the recent notifications were started, by queue.
     started: BTreeMap<String, Instant>,
     task: Option<AbortHandle>,
 }
 
 #[derive(Debug, Default)]
 struct Batch {
-    payloads: BTreeSet<String>,
+    /// The consumers to wake, by queue.
+    calls: BTreeMap<String, Called>,
+    /// The payloads of this client's consumers, in their order.
+    moves: Vec<String>,
     changes: usize,
     /// Dropped when the batch is sent.
     sent: watch::Sender<()>,
@@ -81,24 +86,82 @@ impl Wakeups for Notifier {
 
     /// Waits until the notification is sent, because the process may exit after this call. Skips
     /// the wait if a recent notification makes the consumers poll again anyway.
-    async fn announce(&self, queue: &str) {
-        let payload = format!("0 queue/{queue}");
-        self.listener.wake(&payload);
-        let sent = {
-            let mut state = self.shared.state.lock();
-            let is_covered = state.started.get(&payload).is_some_and(is_recent);
-            state.next.payloads.insert(payload);
+    async fn announce(&self, queue: &str, called: Called) {
+        self.listener.wake(&payload(queue, called));
+        let mut is_covered = false;
+        let sent = self.shared.enqueue(|state| {
+            is_covered = state.started.get(queue).is_some_and(is_recent);
+            let calls = state.next.calls.entry(queue.to_owned());
+            calls.and_modify(|earlier| *earlier = earlier.and(called)).or_insert(called);
             state.next.changes += 1;
-            if state.task.as_ref().is_none_or(AbortHandle::is_finished) {
-                state.task = Some(tokio::spawn(self.shared.clone().send_all()).abort_handle());
-            }
-            (!is_covered).then(|| state.next.sent.subscribe())
-        };
-        if let Some(mut sent) = sent {
-            // A timeout is harmless, because consumers also poll.
-            let _ = timeout(WAIT_MAX, sent.changed()).await;
+        });
+        if !is_covered {
+            wait_until_sent(sent).await;
         }
     }
+
+    fn line(&self, group: &GroupName) -> Option<Box<dyn Line>> {
+        Some(Box::new(PlaceInLine {
+            place: self.listener.places.add(group),
+            shared: self.shared.clone(),
+        }))
+    }
+}
+
+#[derive(Debug)]
+struct PlaceInLine {
+    place: Arc<Place>,
+    shared: Arc<Shared>,
+}
+
+impl PlaceInLine {
+    fn send(&self, payloads: Vec<String>) -> Option<watch::Receiver<()>> {
+        (!payloads.is_empty())
+            .then(|| self.shared.enqueue(|state| state.next.moves.extend(payloads)))
+    }
+}
+
+#[async_trait]
+#[prove_send_once]
+impl Line for PlaceInLine {
+    fn join(&self, is_notified: bool) -> usize {
+        self.send(Vec::from_iter(self.place.start_waiting(is_notified)));
+        self.place.rank()
+    }
+
+    async fn wait(&self) -> bool {
+        self.place.wait().await
+    }
+
+    fn note_call_for_all(&self) {
+        self.place.note_call_for_all();
+    }
+
+    fn start_claim(&self) {
+        self.place.start_claim();
+    }
+
+    fn leave_with_messages(&self) {
+        self.send(self.place.leave(true));
+    }
+
+    async fn step_aside(&self) {
+        if let Some(sent) = self.send(self.place.leave(false)) {
+            wait_until_sent(sent).await;
+        }
+    }
+}
+
+fn payload(queue: &str, called: Called) -> String {
+    match called {
+        Called::All => format!("0 queue/{queue}"),
+        Called::Next(count) => line::call(queue, count),
+    }
+}
+
+/// A timeout is harmless, because consumers also poll.
+async fn wait_until_sent(mut sent: watch::Receiver<()>) {
+    let _ = timeout(WAIT_MAX, sent.changed()).await;
 }
 
 fn is_recent(start: &Instant) -> bool {
@@ -106,11 +169,22 @@ fn is_recent(start: &Instant) -> bool {
 }
 
 impl Shared {
+    /// Adds to the next batch. The result closes when that is sent.
+    fn enqueue(self: &Arc<Self>, add: impl FnOnce(&mut State)) -> watch::Receiver<()> {
+        let mut state = self.state.lock();
+        add(&mut state);
+        if state.task.as_ref().is_none_or(AbortHandle::is_finished) {
+            state.task = Some(tokio::spawn(self.clone().send_all()).abort_handle());
+        }
+        state.next.sent.subscribe()
+    }
+
     async fn send_all(self: Arc<Self>) {
         let mut pause = PAUSE.0;
-        while let Some(Batch { payloads, changes, sent }) = self.next_batch() {
+        while let Some(Batch { calls, moves, changes, sent }) = self.next_batch() {
             let query = format!("{FREQUENT}SELECT count(pg_notify($1, it)) FROM unnest($2) it");
-            let payloads = Value::Texts(payloads.into_iter().map(Some).collect());
+            let calls = calls.iter().map(|(queue, called)| payload(queue, *called));
+            let payloads = Value::Texts(moves.into_iter().chain(calls).map(Some).collect());
             let arguments = vec![self.channel.as_str().into(), payloads];
             if let Err(error) =
                 self.pool.query(query, arguments, Lane::Messages(Effect::Change)).await
@@ -118,21 +192,24 @@ impl Shared {
                 logging::debug!(%error, "cannot notify the consumers");
             }
             drop(sent);
-            pause = if changes > 1 { (pause * 2).min(PAUSE.1) } else { PAUSE.0 };
-            sleep(pause).await;
+
+            if changes > 0 {
+                pause = if changes > 1 { (pause * 2).min(PAUSE.1) } else { PAUSE.0 };
+                sleep(pause).await;
+            }
         }
     }
 
     /// Returns `None` if the task must end.
     fn next_batch(&self) -> Option<Batch> {
         let mut state = self.state.lock();
-        if state.next.payloads.is_empty() {
+        if state.next.calls.is_empty() && state.next.moves.is_empty() {
             state.task = None;
             return None;
         }
         let batch = take(&mut state.next);
         state.started.retain(|_, start| is_recent(start));
-        state.started.extend(batch.payloads.iter().map(|it| (it.clone(), Instant::now())));
+        state.started.extend(batch.calls.keys().map(|queue| (queue.clone(), Instant::now())));
         Some(batch)
     }
 }

@@ -12,6 +12,20 @@ use super::migrations;
 use crate::sql::migrations::{Series, Tokens};
 use crate::sql::{Lane, Pool, Row, Value};
 
+/// What a worker calls all day. None of their arguments is ever NULL.
+const FREQUENT_ROUTINES: [&str; 10] = [
+    "list",
+    "queue_counts_4",
+    "queue_renew",
+    "queue_send",
+    "queue_settle",
+    "queue_status",
+    "queue_take",
+    "queue_take_4",
+    "renew",
+    "say",
+];
+
 /// The tables and functions of one prefix.
 #[derive(Debug)]
 pub(super) struct Schema {
@@ -80,7 +94,7 @@ impl Schema {
         if matches!(routine, "grant" | "renew") {
             query += &format!(" AND (SELECT count(*) FROM {}) <= 1", lease_tables_sql(prefix));
         }
-        if matches!(routine, "queue_send" | "queue_take" | "queue_take_4" | "queue_settle") {
+        if FREQUENT_ROUTINES.contains(&routine) {
             query.insert_str(0, FREQUENT);
         }
         arguments.push(self.search_path().into());
@@ -97,7 +111,7 @@ impl Schema {
         match request {
             // The clock keeps the result out of a proxy's query cache.
             "claims" => Some(format!(
-                "SELECT kind, name, claim, is_shared::int::bigint FROM {}_places
+                "{FREQUENT}SELECT kind, name, claim, is_shared::int::bigint FROM {}_places
                   WHERE lease = $1 AND clock_timestamp() IS NOT NULL",
                 tables()
             )),

@@ -12,7 +12,8 @@ use althing_engine_api::queue::{
     Subscription,
 };
 use althing_engine_api::support::consuming::{claim_or_wait, dead_by_expiry, log_burial};
-use althing_engine_api::support::idle::{Idle, SAFETY_POLL};
+use althing_engine_api::support::idle::Idle;
+use althing_engine_api::support::line::poll_interval;
 use althing_engine_api::sync::Mutex;
 use althing_macros::prove_send_once;
 use async_trait::async_trait;
@@ -20,8 +21,8 @@ use futures_util::future::BoxFuture;
 
 use super::Row;
 use super::message_requests::{GroupRequest, TOO_EARLY};
-use super::messages::{MessageRoutines, Wakeups, first_count, take_message};
-use super::rivalry::Rivalry;
+use super::messages::{MessageRoutines, first_count, take_message};
+use super::wakeups::{Called, Line, Wakeups};
 
 /// The interval at which a consumer deletes done messages whose retention has ended.
 const FORGET_INTERVAL: Duration = Duration::from_secs(5);
@@ -34,7 +35,7 @@ pub(super) struct Consumer {
     group: GroupName,
     settings: ConsumerSettings,
     idle: Idle,
-    rivalry: Mutex<Rivalry>,
+    line: Option<Box<dyn Line>>,
     /// When a cleanup last left nothing behind, or a claim found nothing to clean up.
     forgotten: Mutex<Option<Instant>>,
     /// Whether other consumers may be waiting for this consumer's messages to finish, because of a
@@ -57,7 +58,7 @@ impl Consumer {
             group: group.clone(),
             settings: settings.clone(),
             idle: Idle::default(),
-            rivalry: Mutex::default(),
+            line: wakeups.line(group),
             forgotten: Mutex::default(),
             holds_others_up: false.into(),
             next_turn: Mutex::default(),
@@ -72,6 +73,28 @@ impl Consumer {
         Ok(())
     }
 
+    async fn wait_for_change(&self, poll: Option<Duration>) {
+        let is_notified = self.changes.is_notified();
+        let rank = self.line.as_ref().map_or(0, |line| line.join(is_notified));
+        let poll = poll.unwrap_or_else(|| match self.wakeups.wakes() {
+            Wakes::Told => poll_interval(rank, self.settings.lease),
+            Wakes::Asks(interval) => interval,
+        });
+
+        let for_all = async {
+            self.changes.woken().await;
+            self.line.iter().for_each(|line| line.note_call_for_all());
+        };
+        let waiting = self.idle.wait(is_notified, poll, for_all);
+        let Some(line) = &self.line else { return waiting.await };
+        tokio::select! {
+            () = waiting => {}
+            is_called = line.wait() => if is_called {
+                self.idle.reset();
+            },
+        }
+    }
+
     /// Reads one row of a claim.
     fn read_claimed(&self, mut row: Row) -> Result<Option<Claimed>, Error> {
         if row.number(0)? == TOO_EARLY {
@@ -83,13 +106,9 @@ impl Consumer {
                 *self.forgotten.lock() = Some(Instant::now());
             }
             self.idle.set_due_in(row.duration(2).ok());
-            if let Some(finished) = row.text(3).ok().and_then(|it| it.parse().ok()) {
-                self.rivalry.lock().note_empty_look(finished);
-            }
             return Ok(None);
         }
         self.idle.reset();
-        *self.rivalry.lock() = Rivalry::default();
         let attempt = row.count(2)?.try_into().unwrap_or(u32::MAX);
         if row.number(1)? == 0 {
             log_burial(&self.group, row.optional_text(3)?.as_deref(), attempt);
@@ -135,32 +154,37 @@ impl Subscription for Consumer {
         let lease = self.settings.lease;
         let request = GroupRequest::Claim { limit, lease, attempts_max, running_max, pace };
         *self.next_turn.lock() = None;
+        self.line.iter().for_each(|line| line.start_claim());
         let rows = self.routines.call_on(&self.group, request).await?;
         let claimed = rows.into_iter().filter_map(|row| self.read_claimed(row).transpose());
         let claimed = claimed.collect::<Result<Vec<_>, _>>()?;
         if running_max.is_some() || claimed.iter().any(|it| it.message.key.is_some()) {
             self.holds_others_up.store(true, Ordering::Relaxed);
         }
+        // A consumer that waits for its turn does not listen.
+        if !claimed.is_empty() || self.next_turn().is_some() {
+            self.line.iter().for_each(|line| line.leave_with_messages());
+        }
         Ok(claimed)
     }
 
     fn idle(&self, options: ClaimOptions) -> Option<BoxFuture<'_, ()>> {
-        let poll = options.poll.unwrap_or_else(|| match self.wakeups.wakes() {
-            Wakes::Told => SAFETY_POLL,
-            Wakes::Asks(interval) => interval,
-        });
         Some(Box::pin(async move {
             // Skips the wait if the cleanup is unfinished, because the next claim continues it.
-            if self.forgotten.lock().is_none() {
-                return;
+            if self.forgotten.lock().is_some() {
+                self.wait_for_change(options.poll).await;
             }
-            let is_notified = self.changes.is_notified();
-            let rest = self.rivalry.lock().rest().min(poll);
-            if is_notified && !rest.is_zero() {
-                self.idle.rest(rest.mul_f64(rand::random_range(0.9..1.0))).await;
-            }
-            self.idle.wait(is_notified, poll, self.changes.woken()).await;
         }))
+    }
+
+    async fn step_aside(&self) {
+        if let Some(line) = &self.line {
+            line.step_aside().await;
+        }
+    }
+
+    async fn close(&self) {
+        self.step_aside().await;
     }
 
     fn checks_pace(&self) -> bool {
@@ -177,7 +201,7 @@ impl Subscription for Consumer {
         }
         let held = self.find_held(GroupRequest::Expire(receipts.to_vec()), receipts).await?;
         if self.holds_others_up.load(Ordering::Relaxed) {
-            self.wakeups.announce(self.group.queue()).await;
+            self.wakeups.announce(self.group.queue(), Called::Next(receipts.len())).await;
         }
         Ok(held)
     }
@@ -210,9 +234,8 @@ impl Subscription for Consumer {
         let held = self
             .find_held(GroupRequest::Settle { retention, outcomes, is_counted }, &receipts)
             .await?;
-        *self.rivalry.lock() = Rivalry::default();
         if frees {
-            self.wakeups.announce(self.group.queue()).await;
+            self.wakeups.announce(self.group.queue(), Called::Next(receipts.len())).await;
         }
         Ok(held)
     }

@@ -54,9 +54,8 @@ pub(crate) enum GroupRequest {
     Forget,
     /// The receipt, attempt and message of each delivery. A message that the claim has made dead
     /// has the token 0. Without any message, a database can return one row with the handle 0,
-    /// whether a retention has ended, the time until a delay or a lease ends, and as text the
-    /// number of finished messages. A claim that is too early returns one row with the handle
-    /// [`TOO_EARLY`], a zero, and the time until its turn.
+    /// whether a retention has ended, and the time until a delay or a lease ends. A claim that is
+    /// too early returns one row with the handle [`TOO_EARLY`], a zero, and the time to its turn.
     Claim {
         limit: usize,
         lease: Duration,

@@ -20,7 +20,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use althing_engine_api::engine::Wakes;
 use althing_engine_api::queue::{
     AttemptRecord, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ConsumerSettings, Control, Counts, Feature,
     Found, GroupName, Listing, Message, MessageQueues, Peeked, Policy, Purge, QueueGuarantees,
@@ -31,13 +30,11 @@ use althing_engine_api::{Error, ErrorKind};
 use althing_macros::prove_send_once;
 use async_trait::async_trait;
 
+use super::Row;
 use super::consumer::Consumer;
 use super::message_requests::{GroupRequest, LATEST_VERSION, Replay, Request, signed};
 use super::unrelayed::OwnOutbox;
-use super::{Polling, Row, Subscriptions, Topic};
-
-/// The default polling interval on a database without notifications.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+use super::wakeups::{Called, Wakeups};
 
 /// How many delayed messages a count visits at first, and the factor by which that grows.
 const COUNT_LIMIT_AND_GROWTH: (u64, u64) = (1000, 4);
@@ -72,38 +69,6 @@ impl dyn MessageRoutines {
         request: GroupRequest,
     ) -> Result<Vec<Row>, Error> {
         self.call(Request::Group(group.clone(), request)).await
-    }
-}
-
-/// Tells idle consumers that their queue has changed.
-#[async_trait]
-pub(crate) trait Wakeups: fmt::Debug + Send + Sync + 'static {
-    /// Returns how a consumer learns of the changes of other processes.
-    fn wakes(&self) -> Wakes;
-
-    fn subscribe(&self, queue: &str) -> super::Subscription;
-
-    /// Call it after the change has committed.
-    async fn announce(&self, queue: &str);
-}
-
-/// Wakes only the consumers of this process.
-#[derive(Debug, Default)]
-pub(crate) struct LocalWakeups(Arc<Subscriptions>);
-
-#[async_trait]
-#[prove_send_once]
-impl Wakeups for LocalWakeups {
-    fn wakes(&self) -> Wakes {
-        Wakes::Asks(POLL_INTERVAL)
-    }
-
-    fn subscribe(&self, queue: &str) -> super::Subscription {
-        self.0.subscribe(Topic::Queue(queue.to_owned()), Polling::new(POLL_INTERVAL, POLL_INTERVAL))
-    }
-
-    async fn announce(&self, queue: &str) {
-        self.0.wake(|topic| matches!(topic, Topic::Queue(name) if name == queue));
     }
 }
 
@@ -142,7 +107,7 @@ impl Queues {
     /// Makes a call that can make a message ready.
     async fn change(&self, group: &GroupName, request: GroupRequest) -> Result<Vec<Row>, Error> {
         let rows = self.routines.call_on(group, request).await?;
-        self.wakeups.announce(group.queue()).await;
+        self.wakeups.announce(group.queue(), Called::All).await;
         Ok(rows)
     }
 }
@@ -222,7 +187,7 @@ impl MessageQueues for Queues {
         let repeated = (messages.len() - unique.len()) as u64;
         let request = Request::Send { queue: queue.to_owned(), messages: unique, repeated };
         let rows = self.routines.call(request).await?;
-        self.wakeups.announce(queue).await;
+        self.wakeups.announce(queue, Called::Next(messages.len())).await;
         Ok(repeated + first_count(&rows)?)
     }
 
@@ -234,7 +199,7 @@ impl MessageQueues for Queues {
         let ids =
             sent.iter().filter_map(|new| Some((new.id.clone()?, new.delay_slack()))).collect();
         let rows = self.routines.call(Request::Replace { queue: queue.to_owned(), ids }).await?;
-        self.wakeups.announce(queue).await;
+        self.wakeups.announce(queue, Called::Next(sent.len())).await;
         first_count(&rows)
     }
 

@@ -24,12 +24,13 @@ mod pool;
 pub(crate) mod prefix;
 pub(crate) mod primary;
 pub(crate) mod requests;
-mod rivalry;
 mod slots;
 pub(crate) mod sqlx_url;
 mod subscriptions;
 pub(crate) mod unrelayed;
 mod value;
+pub(crate) mod wakeups;
+mod width;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -51,6 +52,8 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
 pub(super) use polling::Polling;
+#[cfg(feature = "postgres")]
+pub(crate) use pool::ListeningDriver;
 pub(super) use pool::REQUEST_TIMEOUT;
 pub(crate) use pool::{Driver, Pool};
 pub(super) use prefix::take_prefix;
@@ -111,8 +114,8 @@ pub(super) enum Topic {
     Keys(String),
     /// A change that can make a message of this queue ready.
     Queue(String),
-    /// Every notification of a channel.
-    Any,
+    /// A new row in the outbox.
+    Outbox,
 }
 
 /// Decides when a waiter queries the database again.

@@ -334,7 +334,7 @@ impl Table {
             && !self.run(query.to_owned(), Vec::new()).await?.is_empty())
     }
 
-    /// Listens to [`CHANNEL`] on a connection of its own, if the database has notifications.
+    /// Listens to [`CHANNEL`] if the database has notifications.
     pub fn listen(&self) -> Option<Notifications> {
         self.database.listen().map(Notifications)
     }

@@ -7,22 +7,24 @@
 
 use std::fmt;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use althing_engine_api::backoff::pause_after_conflicts;
 use althing_engine_api::shutdown::IS_COMPLETING;
 use althing_engine_api::support::logging;
 use althing_engine_api::support::runtime_probe::RuntimeProbe;
-use althing_engine_api::sync::Mutex;
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 use tokio::sync::{Semaphore, oneshot};
+use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use super::primary::{Primary, ServerId};
 use super::slots::{Effect, Lane, Slot, Slots};
+use super::width::{Turn, WINDOW, Width};
 use super::{Row, Value};
 
 /// The database-specific operations that a [`Pool`] needs.
@@ -70,14 +72,31 @@ pub(crate) trait Driver: Send + Sync + 'static {
 
     /// Returns whether a transaction was rolled back because of a conflict with another one.
     fn is_conflict(error: &Error) -> bool;
+
+    /// Asks the server whether it has few connections left.
+    async fn is_crowded(&self, _connection: &mut Self::Connection) -> bool {
+        false
+    }
+
+    /// Returns the [session](Self::session) that receives the client's notifications.
+    fn listening_session(&self) -> Option<u64> {
+        None
+    }
+
+    /// Records that a request of this session is slow. It gets no notifications meanwhile.
+    fn note_stall(&self, _session: u64) {}
 }
 
 /// A small pool of connections that opens them on demand.
 pub(crate) struct Pool<D: Driver> {
     driver: D,
-    /// Idle connections, each with the time of its last use.
+    /// Idle connections, each with the time of its last use. The one that listens is the first, so
+    /// it is lent and closed last.
     idle: Mutex<Vec<(PooledConnection<D>, Instant)>>,
     slots: Slots,
+    width: Width,
+    /// The task that closes surplus connections.
+    trimming: Mutex<Option<AbortHandle>>,
     /// Allows one query at a time that checks whether an overdue request is still running.
     inquiry_slot: Semaphore,
     /// Whether [`Self::require_commits_to_end`] has passed.
@@ -121,6 +140,8 @@ impl<D: Driver> Pool<D> {
             driver,
             idle: Mutex::default(),
             slots: Slots::new(),
+            width: Width::new(),
+            trimming: Mutex::default(),
             inquiry_slot: Semaphore::new(1),
             may_commit: AtomicBool::new(false),
             breaks: AtomicU64::new(0),
@@ -146,6 +167,7 @@ impl<D: Driver> Pool<D> {
             let mut caller = Some(caller);
             let response = pool.serve(&query, &arguments, lane, &mut caller).await;
             respond(&mut caller, response);
+            pool.trim_later();
         });
         if let Ok(response) = response.await {
             return response;
@@ -187,7 +209,7 @@ impl<D: Driver> Pool<D> {
     }
 
     async fn execute(&self, query: &str, arguments: &[Value], caller: &mut Caller) -> Response {
-        let mut open = self.lend().await?;
+        let (_turn, mut open) = self.lend_in_turn().await?;
         if self.driver.primary().is_inspection_due(D::INSPECTION_INTERVAL) {
             open = self.inspect(open, caller).await?;
         }
@@ -197,7 +219,7 @@ impl<D: Driver> Pool<D> {
         // Drops the connection after a transient error: its server may be demoted or stopping.
         match &response {
             Err(error) if error.is_transient() => self.count_broken_connection(),
-            _ => self.idle.lock().push((open, Instant::now())),
+            _ => self.put_back(open),
         }
         response
     }
@@ -234,6 +256,53 @@ impl<D: Driver> Pool<D> {
             let message = format!("{server} has not answered the earlier requests of this client");
             Error::new(ErrorKind::Unreachable, message).with_hint(BLOCKED_HINT)
         })
+    }
+
+    /// If the server refuses a further connection, the request waits for those that are in use.
+    async fn lend_in_turn(&self) -> Result<(Turn<'_>, PooledConnection<D>), Error> {
+        let start = Instant::now();
+        loop {
+            let turn = self.width.take_turn().await;
+            let lent = self.lend().await;
+            let may_wait = !self.width.is_single() && start.elapsed() < REQUEST_TIMEOUT;
+            match lent {
+                Err(error) if error.is_full() && may_wait => turn.give_up(),
+                lent => return Ok((turn, lent?)),
+            }
+        }
+    }
+
+    fn put_back(&self, open: PooledConnection<D>) {
+        let listens = self.driver.listening_session() == Some(D::session(&open.connection));
+        let mut idle = self.idle.lock();
+        let place = if listens { 0 } else { idle.len() };
+        idle.insert(place, (open, Instant::now()));
+    }
+
+    fn has_surplus(&self) -> bool {
+        !self.width.is_single() || self.idle.lock().len() + self.width.in_use() > 1
+    }
+
+    fn trim_later(self: &Arc<Self>) {
+        if !self.has_surplus() {
+            return;
+        }
+        let mut task = self.trimming.lock();
+        if task.as_ref().is_none_or(AbortHandle::is_finished) {
+            *task = Some(althing_spawn::task(Self::trim(Arc::downgrade(self))).abort_handle());
+        }
+    }
+
+    async fn trim(pool: Weak<Self>) {
+        loop {
+            sleep(WINDOW).await;
+            let Some(pool) = pool.upgrade() else { return };
+            let usable = pool.width.narrow();
+            pool.idle.lock().truncate(usable.max(1));
+            if !pool.has_surplus() {
+                return;
+            }
+        }
     }
 
     async fn lend(&self) -> Result<PooledConnection<D>, Error> {
@@ -274,6 +343,7 @@ impl<D: Driver> Pool<D> {
         if let Ok(response) = timeout(STALL_TIMEOUT, &mut request).await {
             return response;
         }
+        self.driver.note_stall(session);
         self.idle.lock().clear();
         if let Ok(response) = timeout(REQUEST_TIMEOUT - STALL_TIMEOUT, &mut request).await {
             return response;
@@ -301,7 +371,7 @@ impl<D: Driver> Pool<D> {
         let inquiry = self.driver.is_running(&mut open.connection, session);
         let is_running =
             timeout(REQUEST_TIMEOUT, inquiry).await.map_err(|_| self.timeout_error())??;
-        self.idle.lock().push((open, Instant::now()));
+        self.put_back(open);
         Ok(is_running)
     }
 
@@ -330,23 +400,8 @@ impl<D: Driver> Pool<D> {
     /// Returns the most recently used connection, so that surplus ones age out, or opens a new one.
     async fn get_or_connect(&self) -> Result<PooledConnection<D>, Error> {
         loop {
-            let idle = {
-                let mut idle = self.idle.lock();
-                idle.retain(|(open, since)| {
-                    since.elapsed() < Self::IDLE_MAX
-                        && !open.runtime_probe.is_shut_down()
-                        && self.driver.primary().is_current(&open.server)
-                });
-                idle.pop()
-            };
-            let Some((mut open, since)) = idle else {
-                let (connection, server) = self.driver.connect().await?;
-                return Ok(PooledConnection {
-                    connection,
-                    server,
-                    runtime_probe: RuntimeProbe::current(),
-                });
-            };
+            let idle = self.usable_idle().pop();
+            let Some((mut open, since)) = idle else { return Box::pin(self.connect()).await };
             let is_open = self.driver.is_open(&mut open.connection, since.elapsed());
             match timeout(STALL_TIMEOUT, is_open).await {
                 Ok(true) => return Ok(open),
@@ -355,6 +410,24 @@ impl<D: Driver> Pool<D> {
             }
             self.count_broken_connection();
         }
+    }
+
+    fn usable_idle(&self) -> MutexGuard<'_, Vec<(PooledConnection<D>, Instant)>> {
+        let mut idle = self.idle.lock();
+        idle.retain(|(open, since)| {
+            since.elapsed() < Self::IDLE_MAX
+                && !open.runtime_probe.is_shut_down()
+                && self.driver.primary().is_current(&open.server)
+        });
+        idle
+    }
+
+    async fn connect(&self) -> Result<PooledConnection<D>, Error> {
+        let (mut connection, server) = self.driver.connect().await?;
+        if !self.width.is_single() {
+            self.width.set_crowded(self.driver.is_crowded(&mut connection).await);
+        }
+        Ok(PooledConnection { connection, server, runtime_probe: RuntimeProbe::current() })
     }
 
     fn count_broken_connection(&self) {
@@ -377,6 +450,50 @@ impl<D: Driver> Pool<D> {
         let message =
             format!("timed out waiting for a response from {}", self.driver.server_description());
         Error::new(ErrorKind::Unknown, message).with_hint(BLOCKED_HINT)
+    }
+}
+
+/// A driver whose connections can receive notifications between their requests.
+#[cfg(feature = "postgres")]
+#[async_trait]
+pub(crate) trait ListeningDriver: Driver {
+    /// Makes this the [listening session](Driver::listening_session), or checks that it answers.
+    async fn listen(&self, connection: &mut Self::Connection, channel: &str) -> Result<(), Error>;
+}
+
+#[cfg(feature = "postgres")]
+impl<D: ListeningDriver> Pool<D> {
+    /// Lets one of the connections listen. If one does and has been idle for the time of `quiet`,
+    /// it checks that one.
+    pub(crate) async fn keep_listening(
+        self: &Arc<Self>,
+        channel: &str,
+        quiet: Duration,
+    ) -> Result<(), Error> {
+        let (_turn, mut open) = match self.driver.listening_session() {
+            None => self.lend_in_turn().await?,
+            Some(session) => {
+                let turn = self.width.take_turn().await;
+                let is_due = |(open, since): &mut (PooledConnection<D>, Instant)| {
+                    D::session(&open.connection) == session && since.elapsed() >= quiet
+                };
+                let due = self.usable_idle().extract_if(.., is_due).next();
+                let Some((open, _)) = due else { return Ok(()) };
+                (turn, open)
+            }
+        };
+
+        let listen = self.driver.listen(&mut open.connection, channel);
+        let Ok(answer) = timeout(REQUEST_TIMEOUT, listen).await else {
+            logging::warn!("the connection for PostgreSQL's notifications is silent; replacing it");
+            self.idle.lock().clear();
+            return Err(self.unreachable_error());
+        };
+        answer?;
+
+        self.put_back(open);
+        self.trim_later();
+        Ok(())
     }
 }
 

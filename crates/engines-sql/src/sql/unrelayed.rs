@@ -1,5 +1,6 @@
 //! Reads the outbox in the engine's own database, through the engine's connections.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -23,6 +24,14 @@ pub(crate) struct OwnOutbox {
     table: Table,
     /// When it was last found missing or unreadable.
     absent_at: Mutex<Option<Instant>>,
+}
+
+impl Table {
+    /// Returns an engine's outbox, with only the rows for that engine and on its connections.
+    #[doc(hidden)]
+    pub fn of_engine(outbox: &dyn Unrelayed) -> Option<Self> {
+        (outbox as &dyn Any).downcast_ref().map(|own: &OwnOutbox| own.table.clone())
+    }
 }
 
 impl OwnOutbox {

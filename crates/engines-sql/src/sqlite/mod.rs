@@ -42,9 +42,10 @@ use super::sql::{
     Database, LEASE_RANGE, Request, Row, Server, Subscription, Topic, WRITE_PROBE_TIMEOUT,
     message_requests, take_prefix,
 };
-use crate::sql::messages::{LocalWakeups, MessageRoutines};
+use crate::sql::messages::MessageRoutines;
 use crate::sql::outbox::Dialect;
 use crate::sql::unrelayed::OwnOutbox;
+use crate::sql::wakeups::LocalWakeups;
 use call::Call;
 use file::File;
 use watcher::Watcher;

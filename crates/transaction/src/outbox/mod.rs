@@ -229,12 +229,15 @@ impl Outbox {
         client: &Client,
         queue: &str,
     ) -> Result<Option<Relay>, Error> {
-        if !self.exists().await? {
+        // Each worker has such a relay, which therefore opens no connection of its own.
+        let shared = client.queues().await?.unrelayed().and_then(Table::of_engine);
+        let table = shared.unwrap_or_else(|| self.table.clone().for_store(&self.url));
+        if !table.exists().await? {
             return Ok(None);
         }
-        let relays = client.group(&relay_group_name(&self.table.identify().await?, queue));
+
+        let relays = client.group(&relay_group_name(&table.identify().await?, queue));
         let guarantees = Queue::new(client, queue).guarantees().await?.clone();
-        let table = self.table.clone().for_store(&self.url);
         let relay = Relay::new(table, client.clone(), relays, client.clone(), guarantees);
         Ok(Some(relay.only_for_queue(queue)))
     }

@@ -17,13 +17,15 @@ async fn receive(consumer: &Consumer) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs postgres"]
 async fn a_consumer_replaces_a_swallowed_listening_connection() {
-    let server = servers::postgres().expect("it is installed");
+    let server = servers::postgres_with(&["shared_preload_libraries=pg_stat_statements"])
+        .expect("it is installed");
+    administer(&server, "CREATE EXTENSION pg_stat_statements").await;
     let proxy = Proxy::open(&server.addresses()[0]).await;
     let queue = connect(&server.url_through(&[proxy.address().to_string()])).await.queue("mail");
     let consumer =
         queue.consumer().poll(Duration::from_secs(3600)).start().await.expect("it starts");
     let send = async {
-        wait_for(&server, "SELECT 1 FROM pg_stat_activity WHERE query LIKE 'LISTEN%'").await;
+        wait_for(&server, "SELECT 1 FROM pg_stat_statements WHERE query LIKE 'LISTEN%'").await;
         // The consumer looks once more after it has started to listen.
         tokio::time::sleep(Duration::from_secs(1)).await;
         proxy.hang_connections();
