@@ -45,7 +45,7 @@ async fn a_call_passes_those_that_do_not_answer(server: Deployment) {
 
     tokio::select! {
         received = timeout(TEST_TIMEOUT, patient.receive()) => {
-            received.expect("it is called").expect("the engine works");
+            received.expect("it is called").expect("the engine works").done().detach();
         }
         () = send_behind_others => {}
     }

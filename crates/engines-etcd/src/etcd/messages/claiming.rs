@@ -278,7 +278,7 @@ impl View {
         let is_local = shared.changes.take_event();
         reads.iter_mut().for_each(|read| read.serializable = is_local);
         let (mut found, revision) = shared.group.read_at_once(reads).await?;
-        shared.changes.set_seen(revision);
+        shared.changes.set_seen(revision, found[3].count);
 
         Ok(Self {
             revision,

@@ -117,7 +117,7 @@ impl Subscription for Consumer {
         };
         if !claimed.is_empty() {
             shared.note_delivered(claimed.iter().map(|it| it.receipt));
-            shared.changes.idle.reset();
+            shared.changes.note_messages();
         }
         Ok(claimed)
     }
