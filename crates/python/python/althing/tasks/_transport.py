@@ -34,20 +34,10 @@ class Receipt(NamedTuple):
 
 
 def send(tasks: "Tasks", parcel: Parcel, transaction: object) -> Receipt:
+    if not _hooks.sends.active():
+        return _store(tasks, parcel, parcel.message, transaction)
     with ExitStack() as hooks:
-        message = enter_hooks(hooks, parcel)
-        if tasks.eager:
-            tasks._run_eagerly([(parcel.queue, message)])
-            return Receipt(True)
-        if transaction is None:
-            return Receipt(tasks._open(parcel.queue)._native.send_task(message).wait())
-
-        known = None
-        with suppress(Error):
-            if check := _check_id(tasks, parcel):
-                known = check.wait()
-        execute(transaction, _insertion(tasks, parcel.queue, message))
-        return _receipt(known)
+        return _store(tasks, parcel, enter_hooks(hooks, parcel), transaction)
 
 
 async def send_async(tasks: "Tasks", parcel: Parcel, transaction: object) -> Receipt:
@@ -101,6 +91,21 @@ def insertion(engine: Callable[[], _althing.Connection], queue: str, message: Me
         if header := engine().store_header():
             message = replace(message, headers={**message.headers, header: ""})
     return lambda statements: statements.send(queue, message)
+
+
+def _store(tasks: "Tasks", parcel: Parcel, message: Message, transaction: object) -> Receipt:
+    if tasks.eager:
+        tasks._run_eagerly([(parcel.queue, message)])
+        return Receipt(True)
+    if transaction is None:
+        return Receipt(tasks._open(parcel.queue)._native.send_task(message).wait())
+
+    known = None
+    with suppress(Error):
+        if check := _check_id(tasks, parcel):
+            known = check.wait()
+    execute(transaction, _insertion(tasks, parcel.queue, message))
+    return _receipt(known)
 
 
 def _insertion(tasks: "Tasks", queue: str, message: Message) -> Build:
