@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::os::fd::{AsRawFd as _, RawFd};
 use std::os::unix::net::UnixStream;
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -13,9 +14,11 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::PyDict;
 use pyo3::{IntoPyObjectExt as _, intern};
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 use crate::convert::raise;
+use crate::driver::Driver;
 use crate::process::{Local, Process, lock};
 
 /// The interval at which a waiting thread runs Python's signal handlers.
@@ -33,6 +36,9 @@ pub(crate) struct Call {
 struct Progress {
     state: Mutex<State>,
     finished: Condvar,
+    /// The same, for a caller that runs the tasks meanwhile.
+    finished_in_turn: Notify,
+    is_awaited_by_main: AtomicBool,
 }
 
 enum State {
@@ -66,7 +72,7 @@ impl Call {
         operation: impl Operation<T>,
     ) -> Self {
         let progress = Arc::new(Progress::default());
-        let task = process.runtime.spawn(progress.clone().run(operation.boxed()));
+        let task = process.runtime.spawn(progress.clone().run(&process.driver, operation.boxed()));
         let task = Local::new(process, Some(task.abort_handle()));
         Self { progress: Local::new(process, progress), task }
     }
@@ -84,8 +90,8 @@ impl Call {
         operation: impl Operation<T>,
     ) -> Self {
         let progress = Arc::new(Progress::default());
-        let task = progress.clone().run(operation.boxed());
-        process.unfinished.spawn_on(task, process.runtime.handle());
+        let task = progress.clone().run(&process.driver, operation.boxed());
+        process.unfinished.spawn_on(task, &process.runtime);
         Self { progress: Local::new(process, progress), task: Local::new(process, None) }
     }
 }
@@ -105,10 +111,16 @@ impl Call {
 
     /// Like [`Self::wait`], but blocks the whole thread.
     fn block(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let progress = self.progress.get().map_err(raise)?;
+        if !progress.is_running() {
+            return self.result(py);
+        }
+
         // A signal handler can fork, so each round checks the process.
+        let mut driver = Some(&*self.progress.process().driver);
         loop {
             let progress = self.progress.get().map_err(raise)?;
-            if py.detach(|| progress.wait(SIGNAL_INTERVAL)) {
+            if py.detach(|| progress.wait(driver.take(), SIGNAL_INTERVAL)) {
                 return self.result(py);
             }
             let log = &self.progress.process().log;
@@ -119,6 +131,7 @@ impl Call {
     /// Has `notifier` report `number` when the result is there.
     fn notify(&self, notifier: &Notifier, number: u64) -> PyResult<()> {
         let completions = notifier.0.get().map_err(raise)?;
+        notifier.0.process().driver.share();
         match &mut *lock(&self.progress.get().map_err(raise)?.state) {
             State::Running(listener) => *listener = Some((completions.clone(), number)),
             State::Finished(_) | State::Over => completions.push(number),
@@ -156,7 +169,7 @@ impl Drop for Call {
 }
 
 impl Progress {
-    async fn run<T: Output>(self: Arc<Self>, operation: impl Operation<T>) {
+    async fn run<T: Output>(self: Arc<Self>, driver: &Driver, operation: impl Operation<T>) {
         let panicked = |_| Err(Error::new(ErrorKind::Unknown, "a bug in Althing ended the call"));
         let result = AssertUnwindSafe(operation).catch_unwind().await.unwrap_or_else(panicked);
         let result = result.map(|value| -> Conversion { Box::new(|py| value.into_py_any(py)) });
@@ -165,6 +178,9 @@ impl Progress {
             let running = std::mem::replace(&mut *state, State::Finished(result));
             drop(state);
             self.wake(&running);
+            if self.is_awaited_by_main.load(Ordering::Relaxed) {
+                driver.offer_turn();
+            }
         }
     }
 
@@ -177,12 +193,26 @@ impl Progress {
     fn wake(&self, old: &State) {
         if let State::Running(listener) = old {
             self.finished.notify_all();
+            self.finished_in_turn.notify_one();
             listener.iter().for_each(|(completions, number)| completions.push(*number));
         }
     }
 
-    /// Returns whether the call has stopped running.
-    fn wait(&self, limit: Duration) -> bool {
+    fn is_running(&self) -> bool {
+        matches!(*lock(&self.state), State::Running(_))
+    }
+
+    /// Returns whether the call has stopped running. Only its first wait passes the driver.
+    fn wait(&self, driver: Option<&Driver>, limit: Duration) -> bool {
+        match driver {
+            Some(driver) if driver.accepts_caller() => {
+                driver.run_if_paused(self.finished_in_turn.notified());
+                self.is_awaited_by_main.store(true, Ordering::Relaxed);
+            }
+            Some(driver) => driver.share(),
+            None => {}
+        }
+
         let is_running = |state: &mut State| matches!(state, State::Running(_));
         let waited = self.finished.wait_timeout_while(lock(&self.state), limit, is_running);
         !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()

@@ -207,7 +207,7 @@ impl Guard {
             let Some(guard) = guard.await else { return Ok(()) };
             guard.release().await
         };
-        let release = process.unfinished.spawn_on(release, process.runtime.handle());
+        let release = process.unfinished.spawn_on(release, &process.runtime);
         Ok(Call::cancellable(process, async move {
             let released = timeout(wait.0, release).await.ok().and_then(Result::ok);
             released.unwrap_or_else(|| {

@@ -2,7 +2,7 @@
 //! the package in `python/althing` has the API that users read.
 //!
 //! Every operation is a task on a runtime of this process, and returns a `Call` that a
-//! thread or an event loop waits for. The runtime's threads never run Python code, so neither a
+//! thread or an event loop waits for. The runtime's tasks never run Python code, so neither a
 //! closed event loop nor the interpreter's exit can disturb them.
 //!
 //! # Reading this crate
@@ -20,6 +20,7 @@ mod call;
 mod claim;
 mod connection;
 mod convert;
+mod driver;
 mod feeder;
 #[cfg(all(any(target_os = "linux", target_os = "macos"), target_pointer_width = "64"))]
 mod file_locks;
@@ -47,6 +48,8 @@ mod worker;
 
 #[pyo3::pymodule]
 mod _althing {
+    use pyo3::prelude::*;
+
     #[pymodule_export]
     use crate::{
         barrier::Passage,
@@ -80,4 +83,9 @@ mod _althing {
     const FRAMEWORK_TASK: &str = althing::tasks::binding::FRAMEWORK_TASK;
     #[pymodule_export]
     const UNKNOWN_TASK_REASON: &str = althing::tasks::binding::UNKNOWN_TASK_REASON;
+
+    #[pymodule_init]
+    fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        crate::driver::find_main_thread(module.py())
+    }
 }

@@ -19,10 +19,6 @@ const WARNINGS_MAX: usize = 100;
 pub(crate) struct Log(Arc<Mutex<Vec<String>>>);
 
 impl Log {
-    pub(crate) fn subscribe_this_thread(&self) {
-        std::mem::forget(tracing::subscriber::set_default(self.clone()));
-    }
-
     pub(crate) fn forward(&self, py: Python<'_>) -> PyResult<()> {
         let warnings = std::mem::take(&mut *lock(&self.0));
         for warning in warnings {

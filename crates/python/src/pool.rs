@@ -100,7 +100,7 @@ impl Pool {
                 Box::pin(calls.work(&althing, slots, &sources)).await
             };
             // The pool stays on one thread.
-            let work = move || process.runtime.handle().block_on(work());
+            let work = move || process.runtime.block_on(work());
             process.unfinished.spawn_blocking(work).await.expect("the pool does not panic")
         })
     }

@@ -6,18 +6,18 @@
 
 use std::os::unix::net::UnixDatagram;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use althing::{Error, ErrorKind};
 use pyo3::prelude::*;
 use rustix::fs::fstat;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
 use crate::call::Call;
+use crate::driver::Driver;
 use crate::log::Log;
-use crate::signal_pipe::build_runtime;
 
 /// Maximum wait for unfinished writes and releases at the interpreter's exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(6);
@@ -27,7 +27,8 @@ pub(crate) struct Process {
     /// A socket that is closed with the runtime's descriptors, and its inode.
     witness: (UnixDatagram, u64),
     has_lost_descriptors: AtomicBool,
-    pub(crate) runtime: Runtime,
+    pub(crate) runtime: Handle,
+    pub(crate) driver: Arc<Driver>,
     /// The tasks that finish even if their caller is gone.
     pub(crate) unfinished: TaskTracker,
     pub(crate) log: Log,
@@ -47,15 +48,8 @@ impl Process {
             process.has_lost_descriptors.store(true, Ordering::Relaxed);
         }
         let log = Log::default();
-        let subscriber = log.clone();
-        // One thread has the lowest latency, and the GIL bounds the callers anyway.
-        let mut builder = Builder::new_multi_thread();
-        builder
-            .worker_threads(1)
-            .thread_name("althing")
-            .on_thread_start(move || subscriber.subscribe_this_thread())
-            .enable_all();
-        let runtime = build_runtime(&mut builder)?;
+        let driver = Driver::start(log.clone().into())?;
+        let runtime = driver.handle().clone();
         let unfinished = TaskTracker::new();
         // A wait for the tracker ends only if it is closed. It accepts tasks all the same.
         unfinished.close();
@@ -64,7 +58,7 @@ impl Process {
         let id = std::process::id();
         let witness = (socket, inode);
         let has_lost_descriptors = AtomicBool::new(false);
-        let process = Self { id, witness, has_lost_descriptors, runtime, unfinished, log };
+        let process = Self { id, witness, has_lost_descriptors, runtime, driver, unfinished, log };
         Ok(current.insert(Box::leak(Box::new(process))))
     }
 
