@@ -103,6 +103,7 @@ def measure(tool: Tool) -> tuple[float, float]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--tools", nargs="+", choices=TOOLS, default=[*TOOLS])
     parser.add_argument("--only", choices=TOOLS, help="measure one tool once")
     options = parser.parse_args()
     if options.only:
@@ -110,8 +111,8 @@ def main() -> None:
             figures = measure(tool)
         return print(*figures)
     # Each measurement has its own process, because the clients keep global state.
-    rounds: dict[str, list[list[float]]] = {name: [] for name in TOOLS}
-    for name in [*TOOLS] * options.rounds:
+    rounds: dict[str, list[list[float]]] = {name: [] for name in options.tools}
+    for name in options.tools * options.rounds:
         printed = subprocess.check_output([sys.executable, __file__, "--only", name], text=True)
         rounds[name].append([float(it) for it in printed.split()[-2:]])
     print("| Tool | Small calls a second | 100 calls on one array |\n|---|---:|---:|")

@@ -14,11 +14,19 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from servers import Processes, free_port, start_althing, start_postgres, start_redis, wait_until
+from servers import (
+    Processes,
+    children,
+    cpu_seconds,
+    free_port,
+    start_althing,
+    start_postgres,
+    start_redis,
+    wait_until,
+)
 
 ROUNDS = 3
 SHORT_TASKS = 2_000
@@ -116,27 +124,6 @@ def load(processes: Processes, althing: list[str | Path], server: int) -> str:
         f"{len(children(server))} child processes; "
         f"one core serves {limits[0]} machines with tasks of 1 s, and {limits[1]} with 1 min"
     )
-
-
-def children(process: int) -> list[int]:
-    return list(map(int, Path(f"/proc/{process}/task/{process}/children").read_text().split()))
-
-
-def cpu_seconds(process: int) -> float:
-    """Returns the time of a process with that of its children, alive or not."""
-    for _ in range(100):
-        before = children(process)
-        with suppress(FileNotFoundError, ProcessLookupError):
-            ticks = sum(map(cpu_ticks, [process, *before]))
-            # The time of a child moves to its parent when it ends.
-            if children(process) == before:
-                return ticks / os.sysconf("SC_CLK_TCK")
-    raise TimeoutError("the server's processes keep changing")
-
-
-def cpu_ticks(process: int) -> int:
-    fields = Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()
-    return sum(map(int, fields[11:15]))
 
 
 def main() -> None:

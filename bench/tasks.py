@@ -3,7 +3,7 @@
     pip install celery dramatiq rq redis packaging .
     python3 bench/tasks.py
 
-All use one Redis that syncs every write, and two worker processes that acknowledge a task after
+All use one Redis, and two worker processes that acknowledge a task after
 it has run. PATH must have redis-server.
 """
 
@@ -109,20 +109,23 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--tasks", type=int, default=10_000, help="size of the backlog")
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--appendfsync", choices=["always", "no"], default="always")
+    parser.add_argument("--tools", nargs="+", choices=WORKERS, default=[*WORKERS])
     options = parser.parse_args()
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
-    server = f"redis-server --bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always"
+    server = f"redis-server --bind 127.0.0.1 --port {port} --appendonly yes"
+    server += f" --appendfsync {options.appendfsync}"
     with tempfile.TemporaryDirectory() as folder, running([server.split()], Path(folder)):
         url, file = f"redis://127.0.0.1:{port}", Path(folder, "log")
         os.environ.update(TASKS_REDIS=url, RQ_REDIS_URL=url, TASKS_LOG=str(file))
         time.sleep(1)
         rounds = [
-            {tool: measure(tool, options.tasks, file) for tool in WORKERS}
+            {tool: measure(tool, options.tasks, file) for tool in options.tools}
             for _ in range(options.rounds)
         ]
     print("| Tool | Sent a second | Run a second | Send to start |\n|---|---:|---:|---:|")
-    for tool in WORKERS:
+    for tool in options.tools:
         sent, run, wait = map(statistics.median, zip(*(it[tool] for it in rounds), strict=True))
         print(f"| {tool} | {sent:,.0f} | {run:,.0f} | {wait:.2f} ms |")
 

@@ -117,6 +117,9 @@ Example: cargo run --release -p althing-bench --features jobs -- jobs --megabyte
     #[cfg(feature = "jobs")]
     #[command(hide = true)]
     JobWorker(jobs::WorkerOptions),
+    #[cfg(feature = "jobs")]
+    #[command(hide = true)]
+    Fleet(jobs::FleetOptions),
     /// Compare atomic transfers between two PostgreSQL servers with plain commits and serial 2PC
     #[cfg(feature = "transactions")]
     #[command(after_help = "\
@@ -212,6 +215,8 @@ fn main() -> ExitCode {
         Benchmark::Jobs(options) => jobs::run(&options),
         #[cfg(feature = "jobs")]
         Benchmark::JobWorker(options) => jobs::work(&options),
+        #[cfg(feature = "jobs")]
+        Benchmark::Fleet(options) => jobs::run_fleet(&options),
         #[cfg(feature = "transactions")]
         Benchmark::Transactions(plan) => transactions::run(&plan),
     };

@@ -1,5 +1,6 @@
 //! Job benchmark: speed-up, survival, growth and cost, with workers in processes of their own.
 
+mod fleet;
 mod words;
 mod worker;
 
@@ -16,6 +17,7 @@ use clap::Args;
 use futures_util::{TryStreamExt as _, stream};
 use tokio::time::sleep;
 
+pub(crate) use self::fleet::{FleetOptions, run_fleet};
 use self::worker::{Input, Output};
 pub(crate) use self::worker::{WorkerOptions, work};
 use crate::{process, warn_if_unoptimized};
