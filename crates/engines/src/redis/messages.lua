@@ -263,28 +263,6 @@ local function store(is_stored)
   announce(sent - before)
 end
 
--- QUEUE, then the metadata and body of each message. Returns the number of duplicates.
-local function send()
-  local names = groups_of(name)
-  local is_new, is_stored, duplicates = #names == 0, {}, (#ARGV - 2) / 2
-  for _, found in ipairs(is_new and { name .. '/default' } or names) do
-    name, group = found, root .. 'q:' .. found
-    if is_new then
-      create()
-    end
-    store(is_stored)
-  end
-  for _ in pairs(is_stored) do
-    duplicates = duplicates - 1
-  end
-  return duplicates
-end
-
--- Each call creates the functions below anew, which would take a quarter of the time of a send.
-if ARGV[1] == 'send' then
-  return respond(send())
-end
-
 -- Returns the positions to claim: expired leases, then ready messages. Also returns the time at
 -- which each of the latter became ready. Adds the ID and attempts of those that die to `buried`.
 local function due_messages(limit, attempts_max, reason, buried)
@@ -487,6 +465,23 @@ end
 
 function operations.groups()
   return call('ZRANGE', root .. 'queues', 0, -1)
+end
+
+-- QUEUE, then the metadata and body of each message. Returns the number of duplicates.
+function operations.send()
+  local names = groups_of(name)
+  local is_new, is_stored, duplicates = #names == 0, {}, (#ARGV - 2) / 2
+  for _, found in ipairs(is_new and { name .. '/default' } or names) do
+    name, group = found, root .. 'q:' .. found
+    if is_new then
+      create()
+    end
+    store(is_stored)
+  end
+  for _ in pairs(is_stored) do
+    duplicates = duplicates - 1
+  end
+  return duplicates
 end
 
 -- GROUP LIMIT LEASE ATTEMPTS_MAX REASON INTERVAL BURST CONSUMER [RUNNING_MAX]. Returns the token,
