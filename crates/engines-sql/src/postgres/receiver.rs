@@ -38,7 +38,7 @@ impl Receiver {
         }
     }
 
-    /// Records that this session gets no notifications for now.
+    /// Records that a connection no longer receives the notifications.
     pub(super) fn lose(&self, session: u64) {
         if self.session.lock().take_if(|own| *own == session).is_some() {
             self.lost.notify_one();

@@ -83,7 +83,7 @@ pub(crate) trait Driver: Send + Sync + 'static {
         None
     }
 
-    /// Records that a request of this session is slow. It gets no notifications meanwhile.
+    /// Records that the request of a connection is slow. It gets no notifications meanwhile.
     fn note_stall(&self, _session: u64) {}
 }
 
