@@ -192,12 +192,18 @@ def test_a_daemon_that_does_not_fork_connects_again(url: str, name: str) -> None
         import tempfile, time
         from contextlib import suppress
         from pathlib import Path
+        def other_threads():
+            others = sorted(set(os.listdir("/proc/self/task")) - {str(os.getpid())})
+            text = "".join(Path(f"/proc/self/task/{it}/status").read_text() for it in others)
+            return [it for it in text.splitlines() if it.startswith("State") or "ctxt" in it]
         def is_idle():
-            if os.listdir("/proc/self/fd") != descriptors:
-                return False
+            # A thread also sleeps in the pause between two calls, but it wakes from that one.
             with suppress(OSError):
-                threads = Path("/proc/self/task").glob("*/stat")
-                return sum(") S " not in it.read_text() for it in threads) == 1
+                before = other_threads()
+                time.sleep(0.02)
+                all_sleep = all("(sleeping)" in it for it in before if it.startswith("State"))
+                is_closed = os.listdir("/proc/self/fd") == descriptors
+                return all_sleep and is_closed and other_threads() == before
         althing.connect("mem:").close()
         descriptors = os.listdir("/proc/self/fd")
         with althing.connect(url) as client:
