@@ -13,6 +13,9 @@ pub const SAFETY_POLL: Duration = Duration::from_secs(2);
 pub const SECOND_LOOK: Duration = Duration::from_millis(25);
 /// The first pause of a consumer that polls.
 const FIRST_PAUSE: Duration = Duration::from_millis(4);
+/// The factor by which a message shortens that pause. In a large group, each message goes to
+/// another consumer, which would poll for it some 20 times if it started again from the first.
+const SPEED_UP: u32 = 8;
 
 /// The schedule of one consumer.
 #[derive(Debug, Default)]
@@ -20,8 +23,10 @@ pub struct Idle(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The previous pause, or `None` after some activity.
-    previous: Option<Duration>,
+    /// The previous pause, which each message since has shortened.
+    previous: Duration,
+    /// Whether it has paused since the last activity.
+    has_paused: bool,
     due_in: Option<Duration>,
 }
 
@@ -29,6 +34,12 @@ impl Idle {
     /// Records that the group has changed, so that more may follow soon.
     pub fn reset(&self) {
         *self.0.lock() = State::default();
+    }
+
+    /// Records that a claim has found a message.
+    pub fn note_message(&self) {
+        let mut state = self.0.lock();
+        *state = State { previous: state.previous / SPEED_UP, ..State::default() };
     }
 
     /// Records when a delay or a lease ends next, which no notification announces.
@@ -52,13 +63,15 @@ impl Idle {
             time => (time.unwrap_or(Duration::MAX), is_notified),
         };
         let jitter = rand::random_range(0.75..1.0);
-        let (pause, jitter) = match (state.previous, is_notified) {
-            (None, true) => (SECOND_LOOK, 1.0),
-            (None, false) => (FIRST_PAUSE, jitter),
-            (Some(_), true) => (poll, jitter),
-            (Some(previous), false) => (previous.saturating_add(previous / 3), jitter),
+        let (pause, jitter) = match (state.has_paused, is_notified) {
+            (false, true) => (SECOND_LOOK, 1.0),
+            (false, false) => (state.previous.max(FIRST_PAUSE), jitter),
+            (true, true) => (poll, jitter),
+            (true, false) => (state.previous.saturating_add(state.previous / 3), jitter),
         };
-        state.previous.insert(pause.min(poll)).mul_f64(jitter).min(due_in)
+
+        (state.previous, state.has_paused) = (pause.min(poll), true);
+        state.previous.mul_f64(jitter).min(due_in)
     }
 }
 
@@ -76,6 +89,20 @@ mod tests {
             assert_eq!(idle.next_pause(true, SAFETY_POLL), SAFETY_POLL / 2);
             idle.reset();
         }
+    }
+
+    #[test]
+    fn a_single_message_costs_few_polls_and_a_stream_is_polled_at_once() {
+        let idle = Idle::default();
+        let pause = || idle.next_pause(false, SAFETY_POLL);
+        let polls_until_slow = || (1..).find(|_| pause() >= SAFETY_POLL * 3 / 4);
+        assert!(polls_until_slow() > Some(20));
+
+        idle.note_message();
+        assert!(polls_until_slow() <= Some(10));
+
+        (0..3).for_each(|_| idle.note_message());
+        assert!(pause() <= FIRST_PAUSE);
     }
 
     #[test]

@@ -108,7 +108,7 @@ impl Consumer {
             self.idle.set_due_in(row.duration(2).ok());
             return Ok(None);
         }
-        self.idle.reset();
+        self.idle.note_message();
         let attempt = row.count(2)?.try_into().unwrap_or(u32::MAX);
         if row.number(1)? == 0 {
             log_burial(&self.group, row.optional_text(3)?.as_deref(), attempt);
