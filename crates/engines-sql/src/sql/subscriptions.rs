@@ -10,6 +10,11 @@ use tokio::sync::Notify;
 
 use super::{ChangeWaiter, Polling, Topic};
 
+/// Maximum wait for a notification before polling anyway.
+const FALLBACK_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The same for a watch of keys, of which each worker keeps several all day.
+const KEYS_FALLBACK_POLL_INTERVAL: Duration = Duration::from_secs(30);
+
 /// The waiters of this process and the changes that they wait for.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
@@ -70,6 +75,7 @@ pub(crate) struct Subscription {
     waiter: Arc<Notify>,
     /// The polling interval, used while no notifications arrive.
     polling: Polling,
+    fallback_interval: Duration,
     /// Whether the awaited change has happened.
     is_complete: bool,
 }
@@ -77,12 +83,26 @@ pub(crate) struct Subscription {
 impl Subscriptions {
     /// Registers a waiter for `topic`.
     pub(crate) fn subscribe(self: &Arc<Self>, topic: Topic, polling: Polling) -> Subscription {
+        let fallback_interval = match topic {
+            Topic::Keys(_) => KEYS_FALLBACK_POLL_INTERVAL,
+            _ => FALLBACK_POLL_INTERVAL,
+        };
+
         let waiter = Arc::new(Notify::new());
         let mut state = self.state.lock();
         state.last += 1;
         let number = state.last;
         state.waiting.insert(number, (topic, waiter.clone()));
-        Subscription { subscriptions: self.clone(), number, waiter, polling, is_complete: false }
+
+        let subscriptions = self.clone();
+        Subscription {
+            subscriptions,
+            number,
+            waiter,
+            polling,
+            fallback_interval,
+            is_complete: false,
+        }
     }
 
     /// Wakes the waiters whose topic matches.
@@ -116,11 +136,9 @@ impl Subscription {
 
 impl ChangeWaiter for Subscription {
     async fn wait(&mut self, at_most: Duration) {
-        /// Maximum wait for a notification before polling anyway.
-        const FALLBACK_POLL_INTERVAL: Duration = Duration::from_secs(5);
         let is_notified = self.subscriptions.state.lock().is_woken_without_polling(self.number);
         let interval = if is_notified {
-            FALLBACK_POLL_INTERVAL.mul_f64(rand::random_range(0.5..1.0))
+            self.fallback_interval.mul_f64(rand::random_range(0.5..1.0))
         } else {
             self.polling.next_interval()
         };
