@@ -311,3 +311,31 @@ async fn results_fail_if_a_later_input_is_stored_before_an_earlier_one() -> Resu
     assert!(error.message().contains("out of order"), "{error}");
     Ok(())
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_claims_ahead_only_during_a_backlog() -> Result<(), Error> {
+    const MOMENT: Duration = Duration::from_millis(10);
+    let althing = Althing::in_memory();
+    let queue = althing.queue("mail");
+    let consumer = queue.consumer().start().await?;
+
+    // A trickle of quick messages, and a backlog of them that has ended a while ago.
+    for (batches, size, pause) in [(10, 1, MOMENT), (1, 1000, 20 * MOMENT)] {
+        for _ in 0..batches {
+            queue.send_all(vec![Message::new("quick"); size]).await?;
+            for _ in 0..size {
+                consumer.receive().await?.done().await?;
+            }
+            assert!(timeout(pause, consumer.receive()).await.is_err());
+        }
+
+        queue.send_all(["slow"; 10]).await?;
+        let slow = consumer.receive().await?;
+        sleep(MOMENT).await;
+        assert_eq!(queue.counts().await?.leased, 1, "after batches of {size}");
+
+        slow.done().await?;
+        queue.purge().await?;
+    }
+    Ok(())
+}

@@ -75,6 +75,8 @@ pub(super) struct State {
     ahead: usize,
     /// When the last claim returned, if it filled its limit.
     filled_at: Option<Duration>,
+    /// When the last claim with a message returned.
+    found_at: Duration,
     /// Whether a crash on the last attempt earns a message one more, alone.
     pub(super) wants_isolation: bool,
     isolation: Option<Isolation>,
@@ -362,6 +364,8 @@ impl State {
                 self.ahead = (self.ahead * 2).max(1).min(limit_max)
             }
             Some(_) => self.ahead /= 2,
+            // The speed of earlier work says nothing about what comes after a pause.
+            None if clock::since(self.found_at) > FAST_BATCH_TIME => self.ahead = 0,
             None => {}
         }
 
@@ -388,6 +392,13 @@ impl State {
         self.is_claiming = false;
         self.wants_one_claim &= messages.is_empty();
         self.filled_at = is_full.then_some(since);
+        if !messages.is_empty() {
+            self.found_at = since;
+        }
+        // Without a backlog, a message that is claimed ahead waits although others are idle.
+        if !is_full {
+            self.ahead = (self.ahead / 2).max(messages.len()).min(self.ahead);
+        }
 
         if isolates && self.any_past_last_attempt(&messages, attempts_max) {
             let is_alone = self.holds.is_empty() && messages.len() == 1;
