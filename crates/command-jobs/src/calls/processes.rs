@@ -124,7 +124,7 @@ impl Process {
     async fn run(&mut self, call: &Payload) -> Option<Completion> {
         let (child, socket) = self.child_and_socket();
         let exchange = async {
-            wire::send(socket, call).await?;
+            wire::send_json(socket, call.text.as_bytes(), &[]).await?;
             wire::receive::<Option<Outcome>>(socket).await
         };
 

@@ -7,8 +7,9 @@
 //! Forget             -->
 //! ```
 //!
-//! A process reads a [`Payload`] from the socket at its standard input, and writes an [`Outcome`].
-//! It writes `null` instead if it has loaded other code than the call needs, and is then replaced.
+//! A process reads the text of a [`Payload`] from the socket at its standard input, and writes an
+//! [`Outcome`]. It writes `null` instead if it has loaded other code than the call needs, and is
+//! then replaced.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -26,9 +26,16 @@ pub(crate) async fn send_with_payload(
     message: impl Serialize,
     payload: &[u8],
 ) -> io::Result<()> {
-    let json = serde_json::to_vec(&message)?;
+    send_json(to, &serde_json::to_vec(&message)?, payload).await
+}
+
+pub(crate) async fn send_json(
+    to: &mut impl WireWriter,
+    json: &[u8],
+    payload: &[u8],
+) -> io::Result<()> {
     let lengths = [json.len(), payload.len()].map(|length| (length as u32).to_be_bytes());
-    to.write_all(&[lengths.as_flattened(), &json].concat()).await?;
+    to.write_all(&[lengths.as_flattened(), json].concat()).await?;
     to.write_all(payload).await
 }
 

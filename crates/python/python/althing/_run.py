@@ -7,11 +7,12 @@ import os
 import queue
 import sys
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import CancelledError
 from contextlib import suppress
 
-from ._base import Session, iterate, log
+from ._base import Session, log
 from ._carrier import Carrier, Packed, Request, Result, Settings
 from ._futures import CallFuture
 from ._tenure import Tenure, busy
@@ -22,6 +23,8 @@ from .errors import Error
 _WAIT_NOTICE = 5
 # The results that one call takes, because each call costs two switches of threads.
 _RESULTS_MAX = 64
+# How long results gather for that while more calls than those are open.
+_GATHERING_SECONDS = 0.004
 
 OnError = Callable[[BaseException], None]
 
@@ -251,8 +254,12 @@ class Run:
     def _collect(self) -> None:
         try:
             try:
-                for number, output, reason in iterate(self.carrier.answers, self, _RESULTS_MAX):
-                    self._finish(number, self._outcome(output, reason))
+                while answers := self.carrier.answers.next(_RESULTS_MAX).wait():
+                    is_full = len(answers) == _RESULTS_MAX
+                    while answers:
+                        self._take(*answers.pop(0))
+                    if not is_full and len(self._futures) > _RESULTS_MAX:
+                        time.sleep(_GATHERING_SECONDS)
             finally:
                 self.carrier.close()
         except BaseException as error:
@@ -263,6 +270,9 @@ class Run:
         self._tenure.end(self._settings.resumes and self._keeps_job is not False)
         _runs.discard(self)
         self._has_ended.set()
+
+    def _take(self, number: int, output: str | None, reason: str | None) -> None:
+        self._finish(number, self._outcome(output, reason))
 
     def _outcome(self, output: str | None, reason: str | None) -> Result | BaseException:
         try:

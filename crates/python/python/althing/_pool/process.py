@@ -42,8 +42,8 @@ def main() -> None:
         os.dup2(nothing.fileno(), 0)
     with suppress(ConnectionError), link, link.makefile("rb") as calls:
         while header := calls.read(_HEADER.size):
-            call = json.loads(calls.read(_HEADER.unpack(header)[0]))
-            outcome = json.dumps(runner.answer(json.loads(call["text"]))).encode()
+            call = json.loads(calls.read(_HEADER.unpack(header)[0]).decode())
+            outcome = json.dumps(runner.answer(call)).encode()
             with suppress(Exception):
                 sys.stdout.flush()
             link.sendall(_HEADER.pack(len(outcome), 0) + outcome)
