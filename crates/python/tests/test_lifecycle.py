@@ -131,6 +131,22 @@ def test_the_interpreters_exit_releases(url: str, name: str) -> None:
         assert not client.lock(f"{name}-unreferenced").locked()
 
 
+def test_the_exit_ends_the_wait_of_a_daemon_thread_silently(name: str) -> None:
+    source = """
+        import threading, time
+        from althing._base import _release_everything
+        queue = althing.connect(url).queue(name)
+        waiting = threading.Thread(target=queue.get, daemon=True)
+        waiting.start()
+        time.sleep(0.2)
+        # The interpreter can end before the thread has raised anything.
+        _release_everything()
+        waiting.join()
+        """
+    with script(source, "mem:", name) as process:
+        assert process.communicate(timeout=TIMEOUT) == ("", "")
+
+
 def test_a_leader_runs_again_after_a_loss(redis_url: str, name: str) -> None:
     def lose() -> None:
         with Redis.from_url(url) as redis:

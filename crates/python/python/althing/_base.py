@@ -125,6 +125,10 @@ _guards: "weakref.WeakSet[GuardBase]" = weakref.WeakSet()
 
 @atexit.register
 def _release_everything() -> None:
+    # The waits of daemon threads end now, which is no failure of theirs.
+    report = threading.excepthook
+    threading.excepthook = lambda it: None if it.exc_type is Aborted else report(it)
+
     lasting: dict[Session, list[tuple[_althing.Guard, float]]] = {}
     for guard in _unreferenced.guards.union(_guards):
         if 0 < (rest := guard._kept_seconds()) < math.inf:
