@@ -247,6 +247,11 @@ impl ActiveClaim {
         }
     }
 
+    /// Waits until another request has found that.
+    pub(crate) async fn wait_until_found_removed(&self) {
+        self.own.wait_until_removed().await;
+    }
+
     async fn watch_for_removal(&self, token: Token) -> Loss {
         let engine = self.session.engine();
         loop {

@@ -116,6 +116,16 @@ impl Guard {
         }
     }
 
+    /// Like [`Self::lost`], without requests of its own. The next renewal of the lease, which all
+    /// guards of the client share, finds a removal.
+    #[doc(hidden)]
+    pub async fn lost_at_renewal(&self) -> Loss {
+        tokio::select! {
+            loss = self.active_claim().session().wait_until_lost() => loss,
+            () = self.active_claim().wait_until_found_removed() => Loss::Removed,
+        }
+    }
+
     /// Runs `work` while the guard is held, and cancels it as soon as the guard is lost.
     ///
     /// ```

@@ -43,15 +43,15 @@ impl Peers {
         Ok(Self { group, lease, payload, membership })
     }
 
-    /// Joins again each time that the membership is lost.
+    /// Joins again each time that the membership is lost. A watch would cost each schedule a poll.
     #[compile_once]
     pub(super) async fn keep_membership(&self) -> Error {
-        self.membership.lost().await;
+        self.membership.lost_at_renewal().await;
         let mut denials = RecentDenials::default();
         loop {
             let join = || self.group.join(&self.payload).lease(self.lease).into_future();
             match denials.pause_if_refused(retry_transient_or_full(join).await).await {
-                Ok(Some(membership)) => drop(membership.lost().await),
+                Ok(Some(membership)) => drop(membership.lost_at_renewal().await),
                 Ok(None) => {}
                 Err(error) => return error,
             }
