@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use althing::health::{Health, Scope};
 use althing::outbox::{self, Outbox};
 use althing::queue::{Consumer, Message};
+use althing::schedule::Cron;
 use althing::work::Worker;
 use althing_conformance::bank::retry;
 use althing_conformance::{Deployment, TEST_TIMEOUT, connect, eventually, servers};
@@ -209,6 +210,66 @@ async fn a_worker_keeps_one_connection_while_it_waits_or_its_tasks_run() {
     eventually("no lease is renewed", async || calls(&client, "queue_renew(").await > 0).await;
     let open = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'worker'";
     eventually("further ones stay", async || count(&client, open).await == WORKERS as i64).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
+async fn three_workers_relay_and_another_replaces_them() {
+    let (server, client) = start().await;
+    let althing = connect(&server.url()).await;
+    althing.tasks("mail").create_outbox().await.expect("created");
+    let relays = althing.group("public.althing_outbox/mail");
+    let count_relays = async || relays.members().await.expect("listed").len();
+    let start_worker = async || {
+        let tasks = connect(&server.url()).await.tasks("mail");
+        tasks.relay_during(std::future::pending::<()>())
+    };
+
+    let mut first = tokio::task::JoinSet::new();
+    for _ in 0..3 {
+        first.spawn(start_worker().await);
+    }
+    eventually("not all relay", async || count_relays().await == 3).await;
+
+    let mut later = tokio::task::JoinSet::new();
+    for _ in 0..2 {
+        later.spawn(start_worker().await);
+        sleep(Duration::from_millis(500)).await;
+        assert_eq!(count_relays().await, 3);
+    }
+
+    first.shutdown().await;
+    let store = outbox::store_header(&server.url().parse().expect("a URL")).expect("it is SQL");
+    outbox::send(&client, "mail", Message::new("").header(store, "")).await.expect("written");
+    let queue = althing.queue("mail");
+    eventually("it stays", async || queue.counts().await.is_ok_and(|it| it.sent == 1)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
+async fn idle_schedules_share_their_requests() {
+    const SCHEDULES: usize = 200;
+    const WINDOW: Duration = Duration::from_secs(5);
+    let (server, client) = start().await;
+    let althing = connect(&server.url()).await;
+    let worker = Worker::new(1);
+    let mut running = tokio::task::JoinSet::new();
+    for number in 0..SCHEDULES {
+        let cron = Cron::new("0 0 29 2 *").expect("it is valid");
+        let schedule = althing.schedule(&number.to_string(), cron);
+        running.spawn(schedule.run_on(worker.clone(), async |_, _| Ok(())));
+    }
+    let have_started =
+        async || althing.list_schedules().await.is_ok_and(|it| it.len() == SCHEDULES);
+    eventually("not all have started", have_started).await;
+
+    let is_quiet = async || {
+        let before = calls(&client, "").await;
+        sleep(WINDOW).await;
+        calls(&client, "").await - before < SCHEDULES as i64 / 10
+    };
+    eventually("each asks by itself", is_quiet).await;
+    assert!(running.try_join_next().is_none(), "a schedule has ended");
 }
 
 /// Returns the buffers that the server has read for `work`.

@@ -37,6 +37,10 @@ const RETRY_PAUSE: Backoff = Backoff::new(Duration::from_millis(50), Duration::f
 /// The interval at which a relay looks for other relays, while it works and while it is idle.
 const REBALANCE_INTERVALS: (Duration, Duration) =
     (Duration::from_millis(250), Duration::from_secs(2));
+/// The most workers of one queue that relay its rows, and the longest interval at which each of the
+/// others looks for a vacancy.
+const WORKER_RELAYS_MAX: usize = 3;
+const VACANCY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The rows of one turn of a queue that has failed, and the time after which the turn ends.
 const SINGLE_SEND_LIMITS: (usize, Duration) = (100, Duration::from_millis(250));
 
@@ -125,7 +129,10 @@ impl Relay {
 
         loop {
             // A relay that fails leaves the group, so that the others take over its keys.
-            let Err(error) = self.join_and_relay(&mut progress, notifications.as_ref()).await;
+            let Err(error) = self.join_and_relay(&mut progress, notifications.as_ref()).await
+            else {
+                continue;
+            };
             logging::warn!(%error, hint = error.next_step(), "cannot relay messages; retrying");
             progress.failing = Some(FailingRequestGuard::new("cannot relay messages"));
             progress.retry_pause.pause().await;
@@ -139,15 +146,21 @@ impl Relay {
         self.source.close().await;
     }
 
+    /// Returns if the group has enough relays without this one.
     async fn join_and_relay(
         &self,
         progress: &mut RelayState,
         notifications: Option<&Notifications>,
-    ) -> Result<Infallible, Error> {
+    ) -> Result<(), Error> {
+        self.wait_for_vacancy(progress).await?;
         let has_trigger = self.table.has_trigger().await?;
         let membership = self.relays.join("").lease(self.lease).await?;
 
         let mut share = self.own_share_of_rows(&membership).await?;
+        if !self.has_room_for(share.index as usize) {
+            return membership.release().await;
+        }
+
         let mut shared_at = clock::now();
         let mut pause = FIRST_POLL_PAUSE;
         let mut report = String::new();
@@ -199,6 +212,19 @@ impl Relay {
                 None => sleep(wait).await,
             }
         }
+    }
+
+    /// Waits outside of the group, because all its members get a share of the keys.
+    async fn wait_for_vacancy(&self, progress: &mut RelayState) -> Result<(), Error> {
+        while self.only.is_some() && !self.has_room_for(self.relays.members().await?.len()) {
+            progress.failing = None;
+            sleep(VACANCY_CHECK_INTERVAL.mul_f64(rand::random_range(0.75..1.0))).await;
+        }
+        Ok(())
+    }
+
+    const fn has_room_for(&self, index: usize) -> bool {
+        self.only.is_none() || index < WORKER_RELAYS_MAX
     }
 
     /// Relays one batch, and gives each queue that has failed its turn. Returns whether a row went.
