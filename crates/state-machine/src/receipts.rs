@@ -47,7 +47,9 @@ pub enum Refusal {
 #[derive(Default)]
 pub(crate) struct Receipts {
     by_id: BTreeMap<String, Receipt>,
-    by_expiry: BTreeSet<(u64, String)>,
+    /// The expiries and IDs of those with an output, and of the others.
+    with_output: BTreeSet<(u64, String)>,
+    without_output: BTreeSet<(u64, String)>,
     output_bytes: usize,
 }
 
@@ -74,12 +76,12 @@ impl Receipts {
         if self.by_id.len() >= RECEIPTS_MAX {
             return Err(Refusal::Full);
         }
+
         let result = apply();
-        let kept = codec::encode(&result).ok().filter(|_| self.output_bytes <= OUTPUT_BYTES_MAX);
+        let kept = codec::encode(&result).ok().filter(|it| it.0.len() <= OUTPUT_BYTES_MAX);
         let (output, _) = kept.unwrap_or_default();
-        self.output_bytes += output.len();
-        self.by_expiry.insert((expiry, id.clone()));
-        self.by_id.insert(id, Receipt { fingerprint, expiry, output });
+        self.drop_oldest_outputs(OUTPUT_BYTES_MAX - output.len());
+        self.insert(id, Receipt { fingerprint, expiry, output });
         Ok(result)
     }
 
@@ -89,16 +91,55 @@ impl Receipts {
 
     pub(crate) fn load(reader: &mut dyn Read) -> io::Result<Self> {
         let by_id: BTreeMap<String, Receipt> = codec::read(reader)?;
-        let by_expiry = by_id.iter().map(|(id, it)| (it.expiry, id.clone())).collect();
-        Ok(Self { output_bytes: by_id.values().map(|it| it.output.len()).sum(), by_expiry, by_id })
+        let mut receipts = Self::default();
+        by_id.into_iter().for_each(|(id, receipt)| receipts.insert(id, receipt));
+        Ok(receipts)
     }
 
-    fn expire(&mut self, now: u64) {
-        let surplus = self.by_id.len().saturating_sub(RECEIPTS_MIN).min(EXPIRED_PER_COMMAND);
-        for (_, id) in self.by_expiry.extract_if(..(now, String::new()), |_| true).take(surplus) {
-            self.output_bytes -= self.by_id.remove(&id).map_or(0, |it| it.output.len());
+    fn insert(&mut self, id: String, receipt: Receipt) {
+        let by_expiry = if receipt.output.is_empty() {
+            &mut self.without_output
+        } else {
+            &mut self.with_output
+        };
+        by_expiry.insert((receipt.expiry, id.clone()));
+        self.output_bytes += receipt.output.len();
+        self.by_id.insert(id, receipt);
+    }
+
+    fn drop_oldest_outputs(&mut self, bytes_max: usize) {
+        while self.output_bytes > bytes_max
+            && let Some(oldest) = self.with_output.pop_first()
+        {
+            let receipt = self.by_id.get_mut(&oldest.1).expect("it is listed");
+            self.output_bytes -= std::mem::take(&mut receipt.output).len();
+            self.without_output.insert(oldest);
         }
     }
+
+    /// Forgets the oldest IDs. They are the same on every node, whichever outputs it has.
+    fn expire(&mut self, now: u64) {
+        let surplus = self.by_id.len().saturating_sub(RECEIPTS_MIN).min(EXPIRED_PER_COMMAND);
+        for _ in 0..surplus {
+            let firsts = self.with_output.first().into_iter().chain(self.without_output.first());
+            let Some(oldest) = firsts.min().filter(|it| it.0 < now).cloned() else { return };
+
+            self.with_output.remove(&oldest);
+            self.without_output.remove(&oldest);
+            self.output_bytes -= self.by_id.remove(&oldest.1).map_or(0, |it| it.output.len());
+        }
+    }
+}
+
+#[test]
+fn old_outputs_make_room_for_new_ones() {
+    let mut receipts = Receipts::default();
+    let mut once = |time: u64| {
+        let ticket = Ticket { id: time.to_string(), fingerprint: 0, time, expiry: time + 600 };
+        receipts.once(ticket, || "x".repeat(OUTPUT_BYTES_MAX / 8)).map(drop)
+    };
+    (0..9).for_each(|time| once(time).expect("it applies"));
+    assert_eq!([0, 2, 8].map(once), [Err(Refusal::OutputLost), Ok(()), Ok(())]);
 }
 
 #[test]
