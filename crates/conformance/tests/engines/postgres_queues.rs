@@ -212,6 +212,13 @@ async fn a_worker_keeps_one_connection_while_it_waits_or_its_tasks_run() {
     eventually("further ones stay", async || count(&client, open).await == WORKERS as i64).await;
 }
 
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Mail {}
+
+impl althing::tasks::Task for Mail {
+    const NAME: &str = "mail";
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs postgres"]
 async fn three_workers_relay_and_another_replaces_them() {
@@ -239,8 +246,7 @@ async fn three_workers_relay_and_another_replaces_them() {
     }
 
     first.shutdown().await;
-    let store = outbox::store_header(&server.url().parse().expect("a URL")).expect("it is SQL");
-    outbox::send(&client, "mail", Message::new("").header(store, "")).await.expect("written");
+    althing.tasks("mail").send(&Mail {}).within(&client).await.expect("written");
     let queue = althing.queue("mail");
     eventually("it stays", async || queue.counts().await.is_ok_and(|it| it.sent == 1)).await;
 }
