@@ -1,6 +1,7 @@
 //! Runs a user's machine as an application of the runtime. `apply` has its own thread, so that a
 //! slow one delays no heartbeat.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::{io, thread};
@@ -11,10 +12,11 @@ use althing_state_machine::{Record, Refusal, Roster};
 use althing_storage::{RealDisk, SnapshotStore};
 use tokio::sync::oneshot;
 
-use crate::host::{MachineHost, SharedState, roster_of_unshared_state};
+use crate::factory::Factory;
+use crate::host::{MachineHost, SharedState, unshared};
 use crate::runtime::{
-    Application, Context, Frozen, Host, NodeError, Progress, ProposedCommand, Responder, Standing,
-    Verdict,
+    Application, Context, Frozen, Host, MemberAddress, NodeError, Progress, ProposedCommand,
+    Responder, Standing, Verdict,
 };
 use crate::snapshots::{self, FrozenMachine};
 use crate::{Error, ErrorKind, StateMachine};
@@ -40,6 +42,9 @@ pub(crate) struct Applier<M: StateMachine> {
     leader: Option<NodeId>,
     /// Whether the state may have changed since the members last compared it.
     needs_comparison: bool,
+    /// The members of the configuration, and the addresses among them that the driver has.
+    listed: Vec<MemberAddress>,
+    listed_addresses: BTreeMap<NodeId, String>,
 }
 
 /// Each entry has its local proposer, if there is one.
@@ -54,12 +59,20 @@ struct Batch<M: StateMachine> {
 
 impl<M: StateMachine> Applier<M> {
     /// Starts the thread, which ends when the result is dropped.
-    pub(crate) fn start(host: Arc<MachineHost<M>>) -> io::Result<Self> {
+    pub(crate) fn start(host: Arc<MachineHost<M>>, listed: Vec<MemberAddress>) -> io::Result<Self> {
         let (batches, inbox) = mpsc::channel::<Batch<M>>();
         let own = host.clone();
         let thread = thread::Builder::new().name("althing-apply".into()).stack_size(STACK_BYTES);
         thread.spawn(move || inbox.into_iter().try_for_each(|batch| batch.apply(&own)))?;
-        Ok(Self { host, batches, running: None, leader: None, needs_comparison: false })
+        Ok(Self {
+            host,
+            batches,
+            running: None,
+            leader: None,
+            needs_comparison: false,
+            listed,
+            listed_addresses: BTreeMap::new(),
+        })
     }
 
     fn publish_roster(&self, roster: Arc<Roster>) {
@@ -87,7 +100,8 @@ impl<M: StateMachine> Batch<M> {
         let mut responses = Vec::new();
         let applied = self.entries.iter_mut().try_for_each(|(entry, respond)| {
             let Some(proposed) = command_of(entry) else { return Ok(()) };
-            let outcome = state.apply(proposed.command).map_err(|fault| (entry.id.index, fault))?;
+            let index = entry.id.index;
+            let outcome = state.apply(index, proposed.command).map_err(|fault| (index, fault))?;
             responses.extend(respond.take().map(|respond| (respond, outcome)));
             Ok(())
         });
@@ -99,6 +113,7 @@ impl<M: StateMachine> Batch<M> {
             host.fault.get_or_init(|| Error::new(ErrorKind::Stopped, message));
         }
 
+        host.publish_wake_at(&state);
         let roster = state.roster.clone();
         drop(state);
 
@@ -113,21 +128,30 @@ impl<M: StateMachine> Batch<M> {
 
 impl<M: StateMachine> Application for Applier<M> {
     type State = SharedState<M>;
+    type Factory = Factory<M>;
     type Request = Proposal<M>;
     type Output = ApplyOutcome<M>;
     /// `None` after a fault, which the host has.
     type Finished = Option<FinishedBatch<M>>;
 
-    fn initial() -> Self::State {
-        Arc::default()
+    fn factory(&self) -> Factory<M> {
+        self.host.factory.clone()
     }
 
-    fn restore(store: &SnapshotStore<RealDisk>, id: LogId) -> Result<Self::State, String> {
-        snapshots::restore(store, id).map(|state| Arc::new(state.into()))
+    fn initial(factory: &Factory<M>) -> Result<Self::State, String> {
+        factory.empty().map(|state| Arc::new(state.into()))
+    }
+
+    fn restore(
+        factory: &Factory<M>,
+        store: &SnapshotStore<RealDisk>,
+        id: LogId,
+    ) -> Result<Self::State, String> {
+        snapshots::restore(factory, store, id).map(|state| Arc::new(state.into()))
     }
 
     fn has_started_members(state: &Self::State) -> bool {
-        !roster_of_unshared_state(state).names().is_empty()
+        !unshared(state).roster.names().is_empty()
     }
 
     fn apply<'a>(
@@ -183,7 +207,8 @@ impl<M: StateMachine> Application for Applier<M> {
     }
 
     fn install(&mut self, state: Self::State) -> Self::State {
-        let roster = roster_of_unshared_state(&state);
+        let roster = unshared(&state).roster.clone();
+        self.host.publish_wake_at(&unshared(&state));
         let replaced = std::mem::replace(&mut *self.host.state.lock(), state);
         self.publish_roster(roster);
         replaced
@@ -207,6 +232,25 @@ impl<M: StateMachine> Application for Applier<M> {
             has_diverged: roster.diverged_by(member).is_some(),
             is_copy: roster.is_copy(member),
         }
+    }
+
+    /// A member that is too old stops, and must not count for the majority then.
+    fn may_vote(&self, member: NodeId) -> bool {
+        let roster = self.host.roster.lock();
+        roster.cluster_version().is_none()
+            || roster.version(member) >= roster.cluster_version() && !roster.has_old_library(member)
+    }
+
+    fn take_listed_addresses(&mut self) -> Option<BTreeMap<NodeId, String>> {
+        let members = <dyn Host>::members(&*self.host).into_iter();
+        let addresses = BTreeMap::from_iter(members.filter_map(|(id, member)| {
+            let listed = self.listed.iter().find(|listed| listed.name == member.name)?;
+            Some((id, listed.peer.clone()))
+        }));
+
+        let has_changed = addresses != self.listed_addresses;
+        self.listed_addresses = addresses;
+        has_changed.then(|| self.listed_addresses.clone())
     }
 
     fn on_snapshot_sent(

@@ -1,23 +1,28 @@
-//! Backups, from which a new cluster starts. The file is a snapshot, followed by its CRC32C.
+//! Backups, from which a new cluster starts. The file has a line with the names if there are any,
+//! a snapshot, and the CRC32C of both.
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Seek as _, Write as _};
+use std::io::{self, BufRead, BufReader, BufWriter, Read as _, Seek as _, Write as _};
 use std::path::{Path, absolute};
 use std::sync::Arc;
 
 use althing_core::{Index, LogId};
-use althing_state_machine::{Roster, State};
+use althing_state_machine::State;
 use althing_storage::OpenError;
 use crc32c::{Crc32cReader, Crc32cWriter};
 use tempfile::NamedTempFile;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use crate::applier::command_of;
-use crate::runtime::Settings;
+use crate::factory::Factory;
 use crate::runtime::recovery::open_stopped;
 use crate::runtime::restore::{RestoreError, create_folder};
+use crate::runtime::{Names, Settings};
 use crate::snapshots::{self, with_machine};
 use crate::{Config, Error, ErrorKind, Replicated, StateMachine};
+
+/// The start of the line with the names.
+const NAMES_WORD: &str = "names";
 
 impl<M: StateMachine> Replicated<M> {
     /// Replaces `file` with the state that [`Self::read`] sees, and the IDs of its commands.
@@ -40,7 +45,9 @@ impl<M: StateMachine> Replicated<M> {
         self.node.host.fault.get().cloned().map_or(Ok(()), Err)?;
 
         let file = file.as_ref().to_owned();
-        let written = althing_spawn::blocking_task(move || write_backup(state, &file)).await;
+        let names = self.node.settings.names.clone();
+        let written =
+            althing_spawn::blocking_task(move || write_backup(state, &names, &file)).await;
         written.map_err(|error| Error::new(ErrorKind::Storage, error))?
     }
 
@@ -55,19 +62,21 @@ impl<M: StateMachine> Replicated<M> {
         file: impl AsRef<Path>,
     ) -> Result<(u64, u64), Error> {
         let folder = folder.as_ref();
-        let (state, last) = replay_stopped_node::<M>(folder)
-            .map_err(|why| Error::input(format!("cannot back up {}: {why}", folder.display())))?;
+        let refused = |why| Error::input(format!("cannot back up {}: {why}", folder.display()));
+        let names = names_of_folder::<M>(folder).map_err(refused)?;
+        let (state, last) = replay_stopped_node::<M>(folder).map_err(refused)?;
+
         let state = Arc::new(RwLock::new(state)).try_read_owned().expect("nobody else has it");
-        write_backup(state, file.as_ref()).map(|()| (last.ballot.round, last.index.0))
+        write_backup(state, &names, file.as_ref()).map(|()| (last.ballot.round, last.index.0))
     }
 
     /// Fills the empty folder of a new cluster's founder. Each founder needs the same `file`. The
     /// call blocks.
     ///
     /// # Errors
-    /// The file is damaged or of another machine, or the folder is not empty.
+    /// The file is damaged, has the name of another machine or cluster, or the folder is not empty.
     pub fn restore(config: &Config, file: impl AsRef<Path>) -> Result<(), Error> {
-        let settings = config.clone().join(false).validated_settings()?;
+        let settings = config.clone().join(false).validated_settings::<M>()?;
         let file = file.as_ref();
         restore::<M>(&settings, file).map_err(|error| {
             let kind = match error {
@@ -81,11 +90,23 @@ impl<M: StateMachine> Replicated<M> {
     }
 }
 
+fn names_of_folder<M: StateMachine>(folder: &Path) -> Result<Names, String> {
+    let mut recorded = Settings::new("", folder, Vec::new());
+    recorded.load_initial().map_err(|error| error.to_string())?;
+
+    let names = Names { machine: M::NAME.to_owned(), ..recorded.names.clone() };
+    if !names.continues(&recorded.names) {
+        return Err(format!("it belongs to {}", recorded.names));
+    }
+    Ok(names)
+}
+
 fn replay_stopped_node<M: StateMachine>(folder: &Path) -> Result<(State<M>, LogId), String> {
     let opened = open_stopped(folder).map_err(|error| error.to_string())?;
     let opened = opened.ok_or("it is not the folder of a node")?;
-    let loaded = opened.snapshot.map(|id| snapshots::restore::<M>(&opened.snapshots, id));
-    let mut state = loaded.transpose()?.unwrap_or_default();
+    let factory = Factory::<M>::of_trait();
+    let loaded = opened.snapshot.map(|id| snapshots::restore(&factory, &opened.snapshots, id));
+    let mut state = loaded.unwrap_or_else(|| factory.empty())?;
 
     let begin = opened.snapshot.unwrap_or_default();
     let mut last = begin;
@@ -93,7 +114,7 @@ fn replay_stopped_node<M: StateMachine>(folder: &Path) -> Result<(State<M>, LogI
         last = entry.id;
         if let Some(proposed) = command_of(entry) {
             state
-                .apply(proposed.command)
+                .apply(last.index, proposed.command)
                 .map_err(|fault| format!("log entry {}: {fault}", last.index))?;
         }
     }
@@ -103,15 +124,17 @@ fn replay_stopped_node<M: StateMachine>(folder: &Path) -> Result<(State<M>, LogI
 
 fn write_backup<M: StateMachine>(
     state: OwnedRwLockReadGuard<State<M>>,
+    names: &Names,
     path: &Path,
 ) -> Result<(), Error> {
-    write_backup_atomically(state, path).map_err(|error| {
+    write_backup_atomically(state, names, path).map_err(|error| {
         Error::new(ErrorKind::Storage, format!("cannot write {}: {error}", path.display()))
     })
 }
 
 fn write_backup_atomically<M: StateMachine>(
     state: OwnedRwLockReadGuard<State<M>>,
+    names: &Names,
     path: &Path,
 ) -> io::Result<()> {
     let path = absolute(path)?;
@@ -119,7 +142,10 @@ fn write_backup_atomically<M: StateMachine>(
     let file = NamedTempFile::new_in(folder)?;
 
     let mut writer = BufWriter::new(Crc32cWriter::new(&file));
-    state.save_header(&Roster::default(), &mut writer)?;
+    if *names != Names::default() {
+        writeln!(writer, "{}", names.after(NAMES_WORD))?;
+    }
+    state.save_header(&state.roster.without_members(), &mut writer)?;
     with_machine(state, |machine| machine.save(&mut writer))?;
 
     let checksum = writer.into_inner()?.crc32c();
@@ -141,13 +167,39 @@ fn restore<M: StateMachine>(settings: &Settings, path: &Path) -> Result<(), Rest
         return Err(io::Error::other("it is damaged, or no backup").into());
     }
 
-    State::<M>::load(&mut content()?)?;
-    create_folder(settings, length << 32 | u64::from(summed.crc32c()), Index(1), |sink| {
+    let mut reader = content()?;
+    check_names(&settings.names, &read_names(&mut reader)?)?;
+    // The machine may use the index as a token, so the new log continues after it.
+    let index = Factory::<M>::of_trait().load(&mut reader)?.latest_index().max(Index(1));
+
+    create_folder(settings, length << 32 | u64::from(summed.crc32c()), index, |sink| {
         let mut reader = content()?;
+        read_names(&mut reader)?;
         while !reader.fill_buf()?.is_empty() {
             sink(reader.buffer())?;
             reader.consume(reader.buffer().len());
         }
         Ok(())
     })
+}
+
+fn read_names(reader: &mut impl BufRead) -> io::Result<Names> {
+    let mut line = String::new();
+    if reader.fill_buf()?.starts_with(NAMES_WORD.as_bytes()) {
+        reader.read_line(&mut line)?;
+    }
+    Ok(Names::split(line.trim_end()).1)
+}
+
+fn check_names(own: &Names, stored: &Names) -> io::Result<()> {
+    if !stored.machine.is_empty() && stored.machine != own.machine {
+        return Err(io::Error::other(format!("it belongs to {stored}, not to {own}")));
+    }
+    if own.contradicts(stored) {
+        return Err(io::Error::other(format!(
+            "it belongs to {stored}; for a copy with another name, restore it without `cluster`, \
+             and then open it with that name"
+        )));
+    }
+    Ok(())
 }

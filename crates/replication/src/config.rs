@@ -8,8 +8,8 @@ use crate::runtime::members::{MemberInfo, is_peer_url};
 use crate::runtime::tls::{
     AllowedNames, PeerTls, PemFiles, ReloadingTls, TlsFiles, TlsPolicy, explain,
 };
-use crate::runtime::{MemberAddress, Settings};
-use crate::{Consensus, Error};
+use crate::runtime::{MemberAddress, Names, Settings};
+use crate::{Consensus, Error, StateMachine};
 
 /// The assumed size of a log entry, to turn a number of entries into bytes.
 const SMALL_ENTRY_BYTES: u64 = 128;
@@ -23,6 +23,7 @@ pub struct Config {
     joins: bool,
     peer_names: AllowedNames,
     pub(crate) listen: Option<String>,
+    pub(crate) allows_plain_text: bool,
     pub(crate) open_timeout: Duration,
     pub(crate) id_retention: Duration,
 }
@@ -48,9 +49,17 @@ impl Config {
             joins: false,
             peer_names: AllowedNames::All,
             listen: None,
+            allows_plain_text: false,
             open_timeout: Duration::from_secs(120),
             id_retention: Duration::from_secs(600),
         }
+    }
+
+    /// Names the cluster, to tell it from others of the same machine. The rules of
+    /// [`StateMachine::NAME`] hold.
+    pub fn cluster(mut self, name: impl Into<String>) -> Self {
+        self.settings.names.cluster = name.into();
+        self
     }
 
     /// Chooses Raft, the default, or Multi-Paxos. It is the same on all members, for good.
@@ -85,6 +94,13 @@ impl Config {
             authorities: Some(authorities.into()),
             revoked: None,
         });
+        self
+    }
+
+    /// Listens beyond loopback without TLS and without a warning. Whoever reaches the port can act
+    /// as a member.
+    pub fn allow_plain_text(mut self) -> Self {
+        self.allows_plain_text = true;
         self
     }
 
@@ -155,9 +171,20 @@ impl Config {
         tls.map(Some).map_err(Error::of_node)
     }
 
+    pub(crate) fn listed_members(&self) -> Result<Vec<MemberAddress>, Error> {
+        self.members.iter().map(|member| parse_member(member)).collect()
+    }
+
     /// Validates it, and completes it from the folder.
-    pub(crate) fn validated_settings(&self) -> Result<Settings, Error> {
+    pub(crate) fn validated_settings<M: StateMachine>(&self) -> Result<Settings, Error> {
         let mut given = self.settings.clone();
+        M::NAME.clone_into(&mut given.names.machine);
+        if let Some(name) = [M::NAME, &given.names.cluster].iter().find(|it| !Names::is_valid(it)) {
+            return Err(Error::input(format!(
+                "the name {name:?} needs at most 64 letters, digits, `.`, `_` and `-`"
+            )));
+        }
+
         let times = [given.election_timeout, given.request_timeout, given.corrupt_check_time];
         if !times
             .iter()
@@ -169,8 +196,7 @@ impl Config {
         // Frequent snapshots ask for a short log.
         let between = given.snapshot_entries.saturating_mul(SMALL_ENTRY_BYTES);
         given.keep_bytes = between.min(given.keep_bytes as u64) as usize;
-        given.members =
-            self.members.iter().map(|member| parse_member(member)).collect::<Result<_, _>>()?;
+        given.members = self.listed_members()?;
         given.validate().map_err(Error::of_node)?;
         given.advertise_peer = given.own_addresses()[0].clone();
 
@@ -211,10 +237,14 @@ fn parse_member(text: &str) -> Result<MemberAddress, Error> {
 }
 
 fn reconcile_with_recorded(given: &Settings, mut recorded: Settings) -> Result<Settings, Error> {
-    let Settings { name, consensus, data, cluster_token, .. } = &recorded;
+    let Settings { name, consensus, data, cluster_token, names, .. } = &recorded;
     let folder = data.display();
     if *cluster_token != given.cluster_token {
         return Err(Error::input(format!("the folder {folder} belongs to an Althing server")));
+    }
+    if !given.names.continues(names) {
+        let own = &given.names;
+        return Err(Error::input(format!("the folder {folder} belongs to {names}, not to {own}")));
     }
     if *name != given.name || *consensus != given.consensus {
         return Err(Error::input(format!(
@@ -222,6 +252,7 @@ fn reconcile_with_recorded(given: &Settings, mut recorded: Settings) -> Result<S
         )));
     }
 
+    recorded.names = given.names.clone();
     for member in &mut recorded.members {
         if let Some(listed) = given.members.iter().find(|listed| listed.name == member.name) {
             member.clone_from(listed);

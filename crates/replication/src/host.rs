@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
 
 use althing_core::NodeId;
 use althing_state_machine::{Roster, State};
 use parking_lot::Mutex;
-use tokio::sync::{RwLock, watch};
+use tokio::sync::{RwLock, RwLockReadGuard, watch};
 
+use crate::factory::Factory;
 use crate::runtime::metrics::{
     Counter, Gauge, Histogram, Instruments, PeerTrafficCounters, RoundTripHistograms,
 };
@@ -25,6 +27,9 @@ pub(crate) struct MachineHost<M> {
     pub(crate) state: Mutex<SharedState<M>>,
     /// A copy of the state's roster, for threads that must not wait for the state's lock.
     pub(crate) roster: Mutex<Arc<Roster>>,
+    /// What the state last asked for. It is set under the state's lock.
+    pub(crate) wake_at: watch::Sender<Option<SystemTime>>,
+    pub(crate) factory: Factory<M>,
     /// Set under the state's lock when a command has failed, and may have left half of its change.
     pub(crate) fault: OnceLock<Error>,
     /// The size of the last snapshot.
@@ -46,11 +51,15 @@ struct Metrics {
     peers: PeerTrafficCounters,
 }
 
-impl<M> MachineHost<M> {
-    pub(crate) fn new(replica: ReplicaState, state: SharedState<M>) -> Self {
+impl<M: StateMachine> MachineHost<M> {
+    pub(crate) fn new(replica: ReplicaState, state: SharedState<M>, factory: Factory<M>) -> Self {
+        let roster = unshared(&state).roster.clone();
+        let wake_at = unshared(&state).wake_at();
         Self {
             replica,
-            roster: Mutex::new(roster_of_unshared_state(&state)),
+            roster: Mutex::new(roster),
+            wake_at: watch::Sender::new(wake_at),
+            factory,
             state: Mutex::new(state),
             fault: OnceLock::new(),
             size_bytes: AtomicU64::new(0),
@@ -59,6 +68,11 @@ impl<M> MachineHost<M> {
             changes: watch::Sender::default(),
             metrics: Metrics::default(),
         }
+    }
+
+    pub(crate) fn publish_wake_at(&self, state: &State<M>) {
+        let due = state.wake_at();
+        self.wake_at.send_if_modified(|known| std::mem::replace(known, due) != due);
     }
 
     pub(crate) fn member_ids(&self) -> Vec<NodeId> {
@@ -102,7 +116,7 @@ impl<M> fmt::Debug for MachineHost<M> {
     }
 }
 
-/// Returns the roster of a state that no other thread has yet.
-pub(crate) fn roster_of_unshared_state<M>(state: &SharedState<M>) -> Arc<Roster> {
-    state.try_read().expect("nobody else has it yet").roster.clone()
+/// Reads a state that no other thread has yet.
+pub(crate) fn unshared<M>(state: &SharedState<M>) -> RwLockReadGuard<'_, State<M>> {
+    state.try_read().expect("nobody else has it yet")
 }

@@ -15,6 +15,7 @@ mod applier;
 mod backup;
 mod config;
 mod error;
+mod factory;
 mod host;
 mod members;
 mod node_thread;
@@ -22,8 +23,10 @@ mod replicated;
 #[doc(hidden)]
 pub mod runtime;
 mod snapshots;
+mod stamps;
+mod telemetry;
 
-pub use althing_state_machine::{Snapshot, StateMachine, digest};
+pub use althing_state_machine::{Context, Snapshot, StateMachine, digest};
 pub use config::Config;
 pub use error::{Error, ErrorKind};
 pub use members::{Member, Status};

@@ -24,7 +24,7 @@ pub struct Member {
     pub version: Option<u32>,
     /// The log entry after which its state was found to differ.
     pub diverged_by: Option<u64>,
-    id: NodeId,
+    pub(crate) id: NodeId,
 }
 
 /// What one node knows, without asking another.
@@ -56,14 +56,13 @@ impl<M: StateMachine> Replicated<M> {
     pub fn status(&self) -> Status {
         let handle = &self.node.handle;
         let members = self.known_members();
-        let is_cut = |id| id != handle.node && handle.metrics().peers.of(id).connections.get() == 0;
         Status {
             term: handle.term(),
             committed: handle.commit().0,
             applied: handle.applied().0,
             unreachable: members
                 .iter()
-                .filter(|member| is_cut(member.id))
+                .filter(|member| self.node.is_unreachable(member.id))
                 .map(|member| member.name.clone())
                 .collect(),
             members,
@@ -152,24 +151,7 @@ impl<M: StateMachine> Replicated<M> {
         Err(Error::new(ErrorKind::Diverged, message))
     }
 
-    pub(crate) async fn check_version(&self, needed: u32) -> Result<(), Error> {
-        let host = &self.node.host;
-        if needed == 0
-            || host.member_ids().iter().all(|node| host.version_of(*node) >= Some(needed))
-        {
-            return Ok(());
-        }
-
-        self.linearizable_barrier().await?;
-        let names = self.member_names_where(|member| member.version < Some(needed));
-        if names.is_empty() {
-            return Ok(());
-        }
-        let message = format!("the command needs version {needed}; start or upgrade {names} first");
-        Err(Error::new(ErrorKind::Unavailable, message))
-    }
-
-    fn member_names_where(&self, is_meant: impl Fn(&Member) -> bool) -> String {
+    pub(crate) fn member_names_where(&self, is_meant: impl Fn(&Member) -> bool) -> String {
         Vec::from_iter(self.known_members().into_iter().filter(is_meant).map(|member| member.name))
             .join(", ")
     }

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use althing_state_machine::Record;
+use althing_core::NodeId;
+use althing_state_machine::{Record, Roster};
 use althing_storage::RealDisk;
 use tokio::sync::{SetOnce, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::applier::{Applier, ApplyOutcome, Proposal};
+use crate::factory::Factory;
 use crate::host::MachineHost;
 use crate::runtime::recovery::{RecoveredNode, recover_identity};
 use crate::runtime::{
@@ -35,6 +37,7 @@ pub(crate) struct Node<M: StateMachine> {
 /// Starts a node, which runs until `stop` changes or its sender is dropped.
 pub(crate) async fn start<M: StateMachine>(
     config: Config,
+    factory: Factory<M>,
     stop: watch::Receiver<()>,
 ) -> Result<(Arc<Node<M>>, EndSignal), Error> {
     let (ready, node) = oneshot::channel();
@@ -45,8 +48,8 @@ pub(crate) async fn start<M: StateMachine>(
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(Error::of_node)?;
         // A task is polled without the system call that precedes each poll of `block_on`.
-        let outcome =
-            runtime.block_on(runtime.spawn(althing_spawn::boxed(run(config, stop, ready))));
+        let outcome = runtime
+            .block_on(runtime.spawn(althing_spawn::boxed(run(config, factory, stop, ready))));
         outcome.map_err(|error| Error::new(ErrorKind::Stopped, error))?
     };
 
@@ -66,11 +69,14 @@ pub(crate) async fn cause_of_stop(ended: &EndSignal) -> Error {
 
 async fn run<M: StateMachine>(
     config: Config,
+    factory: Factory<M>,
     mut stop: watch::Receiver<()>,
     ready: oneshot::Sender<Arc<Node<M>>>,
 ) -> Result<(), Error> {
+    let version = Roster::started_version(M::VERSION)
+        .ok_or_else(|| Error::input("`VERSION` must be below 2,147,483,648"))?;
     let (node, runtime) = tokio::select! {
-        recovered = open_node(config) => recovered?,
+        recovered = open_node(config, factory) => recovered?,
         _ = stop.changed() => return Ok(()),
     };
 
@@ -80,8 +86,16 @@ async fn run<M: StateMachine>(
         node.handle.replayed(committed).await;
         // The caller may have stopped waiting.
         let _ = ready.send(node.clone());
-        node.propose_started_record().await;
-        node.resign_while_diverged().await;
+        let announce = async {
+            node.propose_started_record(version).await;
+            node.publish_address().await;
+        };
+        tokio::join!(
+            announce,
+            node.resign_while_diverged(),
+            node.wake_when_due(),
+            node.publish_metrics()
+        );
     });
 
     let stopping = runtime.run(async { _ = stop.changed().await }).await;
@@ -94,8 +108,9 @@ async fn run<M: StateMachine>(
 
 async fn open_node<M: StateMachine>(
     config: Config,
+    factory: Factory<M>,
 ) -> Result<(Arc<Node<M>>, Runtime<Applier<M>>), Error> {
-    let settings = config.validated_settings()?;
+    let settings = config.validated_settings::<M>()?;
     let tls = config.open_tls(&settings.advertise_peer)?;
     if let Some(tls) = &tls {
         althing_spawn::task(tls.clone().reload_periodically(drop));
@@ -104,10 +119,7 @@ async fn open_node<M: StateMachine>(
 
     let disk =
         RealDisk::open(&settings.data).map_err(|error| Error::of_node(NodeError::Open(error)))?;
-    let address = config.listen.as_ref().unwrap_or(&settings.advertise_peer);
-    let socket = TcpListener::bind(address)
-        .map_err(|error| Error::input(format!("cannot listen on {address}: {error}")))?;
-    let sockets = vec![socket.into()];
+    let sockets = vec![listen(&config, &settings)?.into()];
 
     let identity = match recover_identity(&settings, &disk).map_err(Error::of_node)? {
         Some(identity) => identity,
@@ -129,10 +141,12 @@ async fn open_node<M: StateMachine>(
     }
 
     let (recovered, state) =
-        RecoveredNode::recover::<Applier<M>>(&settings, disk, identity).map_err(Error::of_node)?;
+        RecoveredNode::recover::<Applier<M>>(&settings, disk, identity, &factory)
+            .map_err(Error::of_node)?;
     let replica = ReplicaState::new(identity, settings.initial_members(), settings.request_timeout);
-    let host = Arc::new(MachineHost::new(replica, state));
-    let application = Applier::start(host.clone()).map_err(Error::of_node)?;
+    let host = Arc::new(MachineHost::new(replica, state, factory));
+    let application =
+        Applier::start(host.clone(), config.listed_members()?).map_err(Error::of_node)?;
 
     let (handle, common) = Handle::new(host.clone());
     let (proposals, own) = RequestSender::new();
@@ -149,7 +163,26 @@ async fn open_node<M: StateMachine>(
     Ok((node, Runtime { settings, sockets, transport, recovered, handle, requests, application }))
 }
 
+fn listen(config: &Config, settings: &Settings) -> Result<TcpListener, Error> {
+    let address = config.listen.as_ref().unwrap_or(&settings.advertise_peer);
+    let socket = TcpListener::bind(address)
+        .map_err(|error| Error::input(format!("cannot listen on {address}: {error}")))?;
+
+    let is_local = socket.local_addr().is_ok_and(|it| it.ip().to_canonical().is_loopback());
+    if settings.peer_tls.is_none() && !is_local && !config.allows_plain_text {
+        tracing::warn!(
+            "whoever reaches {address} can act as a member; call `tls` on the configuration, or \
+             `allow_plain_text` if the network is trusted"
+        );
+    }
+    Ok(socket)
+}
+
 impl<M: StateMachine> Node<M> {
+    pub(crate) fn is_unreachable(&self, member: NodeId) -> bool {
+        member != self.handle.node && self.handle.metrics().peers.of(member).connections.get() == 0
+    }
+
     pub(crate) async fn propose(
         &self,
         record: &Record<'_>,
@@ -169,11 +202,29 @@ impl<M: StateMachine> Node<M> {
         }
     }
 
-    async fn propose_started_record(&self) {
+    async fn propose_started_record(&self, version: u32) {
         let name = self.settings.name.clone();
-        let record = Record::Started { node: self.handle.node, name, version: M::VERSION };
+        let record = Record::Started { node: self.handle.node, name, version };
         while self.propose(&record).await.is_err() {
             sleep(self.settings.heartbeat_interval).await;
+        }
+    }
+
+    /// Writes this member's address to the log if it has moved. It waits while another member has
+    /// that address there.
+    async fn publish_address(&self) {
+        let address = &self.settings.advertise_peer;
+        let is_outdated = || {
+            let own = self.handle.members().remove(&self.handle.node);
+            own.is_some_and(|own| !own.addresses().contains(address))
+        };
+
+        while is_outdated() {
+            let urls = vec![self.settings.peer_url(address)];
+            if let Err(error) = self.handle.update_member(self.handle.node, urls).await {
+                tracing::debug!("cannot record the new address {address}: {error}");
+            }
+            sleep(self.settings.election_timeout).await;
         }
     }
 

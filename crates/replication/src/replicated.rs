@@ -1,15 +1,18 @@
 //! Opens a machine, changes it and reads it.
 
 use std::fmt;
+use std::io::{self, Read};
 use std::sync::Arc;
 
 use althing_core::Entry;
-use althing_state_machine::{Record, Ticket, encode};
+use althing_state_machine::{Record, Stamp, Ticket, encode};
 use tokio::sync::watch;
 
+use crate::factory::Factory;
 use crate::node_thread::{self, EndSignal, Node, cause_of_stop};
 use crate::runtime::RequestError;
 use crate::runtime::tls::unix_seconds;
+use crate::stamps::Obstacle;
 use crate::{Config, Error, ErrorKind, StateMachine};
 
 /// Maximum size of an encoded command. It leaves room in the entry for the ID and the origin.
@@ -31,8 +34,25 @@ impl<M: StateMachine> Replicated<M> {
     /// # Errors
     /// The configuration, the folder or the port is unusable, or the others refuse this node.
     pub async fn open(config: Config) -> Result<Self, Error> {
+        Self::start(config, Factory::of_trait()).await
+    }
+
+    /// Like [`Self::open`], with each state from `factory` instead of `Default` and
+    /// [`Snapshot::load`](crate::Snapshot::load). It gets the snapshot to load, or `None` for the
+    /// first state. It is called again for a snapshot from the leader, while the old state lives.
+    ///
+    /// # Errors
+    /// See [`Self::open`]. An error of `factory` stops the node.
+    pub async fn open_with(
+        config: Config,
+        factory: impl Fn(Option<&mut dyn Read>) -> io::Result<M> + Send + Sync + 'static,
+    ) -> Result<Self, Error> {
+        Self::start(config, Factory::new(factory)).await
+    }
+
+    async fn start(config: Config, factory: Factory<M>) -> Result<Self, Error> {
         let (stop, stopped) = watch::channel(());
-        let (node, ended) = node_thread::start(config, stopped).await?;
+        let (node, ended) = node_thread::start(config, factory, stopped).await?;
         Ok(Self { node, stop, ended })
     }
 
@@ -111,10 +131,16 @@ impl<M: StateMachine> Replicated<M> {
     pub(crate) async fn linearizable_barrier(&self) -> Result<(), Error> {
         match self.node.handle.linearizable_barrier().await {
             Ok(()) => Ok(()),
-            Err(RequestError::TimedOut) => {
-                Err(Error::new(ErrorKind::Unavailable, "this node has not caught up in time"))
+            Err(error) => Err(self.explain_read_error(error).await),
+        }
+    }
+
+    async fn explain_read_error(&self, error: RequestError) -> Error {
+        match error {
+            RequestError::TimedOut => {
+                Error::new(ErrorKind::Unavailable, "this node has not caught up in time")
             }
-            Err(error) => Err(self.explain_request_error(error).await),
+            error => self.explain_request_error(error).await,
         }
     }
 
@@ -132,9 +158,26 @@ impl<M: StateMachine> Replicated<M> {
         }
     }
 
+    async fn stamp(&self, version: u32) -> Result<Option<Stamp>, Error> {
+        if version > M::VERSION {
+            let message = format!("the command needs version {version}; raise `VERSION` to that");
+            return Err(Error::input(message));
+        }
+
+        match self.node.stamp(version).await {
+            Ok(stamp) => Ok(stamp),
+            Err(Obstacle::Request(error)) => Err(self.explain_read_error(error).await),
+            Err(Obstacle::TooOld(members)) => {
+                let names = self.member_names_where(|member| members.contains(&member.id));
+                let message =
+                    format!("the command needs version {version}; start or upgrade {names} first");
+                Err(Error::new(ErrorKind::Unavailable, message))
+            }
+        }
+    }
+
     async fn submit(&self, id: Option<&str>, command: &M::Command) -> Result<M::Output, Error> {
         self.check_not_diverged()?;
-        self.check_version(M::needs_version(command)).await?;
 
         let (bytes, fingerprint) = encode(command)
             .map_err(|error| Error::input(format!("cannot store the command: {error}")))?;
@@ -142,12 +185,13 @@ impl<M: StateMachine> Replicated<M> {
             return Err(Error::input("the command exceeds 16 MiB; split it"));
         }
 
+        let stamp = self.stamp(M::needs_version(command)).await?;
         let ticket = id.map(|id| {
             let time = unix_seconds();
             let expiry = time.saturating_add(self.node.id_retention.as_secs());
             Ticket { id: id.to_owned(), fingerprint, time, expiry }
         });
-        let record = Record::Command(ticket, &bytes);
+        let record = Record::Command(stamp, ticket, &bytes);
         match self.node.propose(&record).await {
             Ok(outcome) => outcome.expect("it is a command").map_err(Error::of_refusal),
             Err(error) => Err(self.explain_request_error(error).await),

@@ -11,6 +11,7 @@ use althing_storage::{RealDisk, RealFile, SnapshotReader, SnapshotStore};
 use tokio::sync::OwnedRwLockReadGuard;
 
 use crate::StateMachine;
+use crate::factory::Factory;
 use crate::host::MachineHost;
 use crate::runtime::pace::Pace;
 use crate::runtime::{Frozen, Sink};
@@ -22,15 +23,17 @@ pub(crate) struct FrozenMachine<M> {
 }
 
 pub(crate) fn restore<M: StateMachine>(
+    factory: &Factory<M>,
     store: &SnapshotStore<RealDisk>,
     id: LogId,
 ) -> Result<State<M>, String> {
     let reader = store.read(id).map_err(|error| error.to_string())?;
-    State::load(&mut BufReader::new(SnapshotBlockReader {
-        reader: Some(reader),
-        block: VecDeque::new(),
-    }))
-    .map_err(|error| format!("this version cannot load snapshot {id}: {error}"))
+    factory
+        .load(&mut BufReader::new(SnapshotBlockReader {
+            reader: Some(reader),
+            block: VecDeque::new(),
+        }))
+        .map_err(|error| format!("this version cannot load snapshot {id}: {error}"))
 }
 
 impl<M: StateMachine> Frozen for FrozenMachine<M> {
@@ -45,13 +48,15 @@ impl<M: StateMachine> Frozen for FrozenMachine<M> {
     }
 
     fn hash(self: Box<Self>) -> Option<u64> {
-        let members = self.host.member_ids().into_iter();
-        if members
-            .filter_map(|node| self.state.roster.version(node))
-            .any(|version| version != M::VERSION)
-        {
+        // An old library has another digest.
+        let roster = &self.state.roster;
+        let differs = |node| {
+            roster.has_old_library(node) || roster.version(node).is_some_and(|it| it != M::VERSION)
+        };
+        if self.host.member_ids().into_iter().any(differs) {
             return None;
         }
+
         let digest = with_machine(self.state, M::digest);
         digest.inspect_err(|error| tracing::warn!("cannot compare the state: {error}")).ok()
     }

@@ -1,12 +1,13 @@
-//! Hashes a serde value, whatever the order of its maps and sets.
+//! Hashes a serde value, whatever the order of its unordered collections.
 
 use std::any::type_name;
-use std::collections::VecDeque;
 use std::io;
 
 use rapidhash::v3::rapidhash_v3;
 use serde::de::value::Error;
 use serde::ser::{self, Error as _, Serialize, Serializer};
+
+use crate::order::Order;
 
 /// Returns a hash that is the same on every machine. Order counts only in vectors, slices, deques,
 /// arrays and tuples, so two equal `HashMap`s or `HashSet`s have the same digest.
@@ -14,7 +15,17 @@ use serde::ser::{self, Error as _, Serialize, Serializer};
 /// # Errors
 /// The value cannot be serialized, or has `Some(None)` or `Some(())`, which are stored as `None`.
 pub fn digest(value: &(impl Serialize + ?Sized)) -> io::Result<u64> {
-    value.serialize(Hasher).map_err(io::Error::other)
+    hash(value, Order::OfLists).map_err(io::Error::other)
+}
+
+/// Like [`digest`], with every order that can matter. Unlike that one's, its value is never stored.
+#[doc(hidden)]
+pub fn digest_to_compare(value: &(impl Serialize + ?Sized)) -> io::Result<u64> {
+    hash(value, Order::UnlessUnordered).map_err(io::Error::other)
+}
+
+fn hash<T: Serialize + ?Sized>(value: &T, order: Order) -> Hashed {
+    value.serialize(Hasher { order, type_name: type_name::<T>() })
 }
 
 type Hashed = Result<u64, Error>;
@@ -22,34 +33,35 @@ type Hashed = Result<u64, Error>;
 /// The hash of `None` and `()`.
 const NIL: u64 = 0;
 
-struct Hasher;
+#[derive(Clone, Copy)]
+struct Hasher {
+    order: Order,
+    /// That of the value.
+    type_name: &'static str,
+}
 
 /// The parts of a collection or a struct.
 struct Parts {
     hash: u64,
+    order: Order,
     is_ordered: bool,
     /// That of a map's entry whose value comes next.
     key: u64,
 }
 
-impl Parts {
-    fn new(name: &str, is_ordered: bool) -> Result<Self, Error> {
-        Ok(Self { hash: rapidhash_v3(name.as_bytes()), is_ordered, key: 0 })
-    }
-
-    fn add(&mut self, value: &(impl Serialize + ?Sized)) -> Result<(), Error> {
-        let before = if self.is_ordered { self.hash } else { self.key };
-        let pair = u128::from(before) << 64 | u128::from(value.serialize(Hasher)?);
-        self.hash = self.hash.wrapping_add(rapidhash_v3(&pair.to_le_bytes()));
-        Ok(())
+impl Hasher {
+    fn parts(self, name: &str, is_ordered: bool) -> Result<Parts, Error> {
+        Ok(Parts { hash: rapidhash_v3(name.as_bytes()), order: self.order, is_ordered, key: 0 })
     }
 }
 
-/// serde has one form for lists and sets, so only the type tells them apart. An unknown type counts
-/// as a set, because a false alarm takes a node out of service.
-fn is_list<T>() -> bool {
-    let lists = [type_name::<&Vec<()>>(), type_name::<&VecDeque<()>>(), type_name::<&[()]>()];
-    lists.iter().filter_map(|it| it.split_once('(')).any(|it| type_name::<T>().starts_with(it.0))
+impl Parts {
+    fn add(&mut self, value: &(impl Serialize + ?Sized)) -> Result<(), Error> {
+        let before = if self.is_ordered { self.hash ^ self.key } else { self.key };
+        let pair = u128::from(before) << 64 | u128::from(hash(value, self.order)?);
+        self.hash = self.hash.wrapping_add(rapidhash_v3(&pair.to_le_bytes()));
+        Ok(())
+    }
 }
 
 macro_rules! integers {
@@ -102,7 +114,7 @@ impl Serializer for Hasher {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Hashed {
-        match value.serialize(self)? {
+        match hash(value, self.order)? {
             NIL => Err(Error::custom(format!(
                 "`Some` of an empty `{}` would be stored as `None`; use an enum",
                 type_name::<T>()
@@ -124,7 +136,7 @@ impl Serializer for Hasher {
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Hashed {
-        value.serialize(self)
+        hash(value, self.order)
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -138,20 +150,33 @@ impl Serializer for Hasher {
     }
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Hashed {
-        let mut parts = Parts::new("", is_list::<I>())?;
+        let mut parts = self.parts("", self.order.counts_in_collected(type_name::<I>()))?;
         items.into_iter().try_for_each(|it| parts.add(&it)).map(|()| parts.hash)
     }
 
+    fn collect_map<K, V, I>(self, entries: I) -> Hashed
+    where
+        K: Serialize,
+        V: Serialize,
+        I: IntoIterator<Item = (K, V)>,
+    {
+        let mut parts = self.parts("", self.order.counts_in(type_name::<I>()))?;
+        for (key, value) in entries {
+            ser::SerializeMap::serialize_entry(&mut parts, &key, &value)?;
+        }
+        Ok(parts.hash)
+    }
+
     fn serialize_seq(self, _: Option<usize>) -> Result<Parts, Error> {
-        Parts::new("", false)
+        self.parts("", self.order.counts_in(self.type_name))
     }
 
     fn serialize_tuple(self, _: usize) -> Result<Parts, Error> {
-        Parts::new("", true)
+        self.parts("", true)
     }
 
     fn serialize_tuple_struct(self, _: &str, _: usize) -> Result<Parts, Error> {
-        Parts::new("", true)
+        self.parts("", true)
     }
 
     fn serialize_tuple_variant(
@@ -161,15 +186,16 @@ impl Serializer for Hasher {
         variant: &str,
         _: usize,
     ) -> Result<Parts, Error> {
-        Parts::new(variant, true)
+        self.parts(variant, true)
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<Parts, Error> {
-        Parts::new("", false)
+    /// A struct with a flattened field has no length, and hides the type of that field.
+    fn serialize_map(self, length: Option<usize>) -> Result<Parts, Error> {
+        self.parts("", length.is_some() && self.order.counts_in(self.type_name))
     }
 
     fn serialize_struct(self, _: &str, _: usize) -> Result<Parts, Error> {
-        Parts::new("", false)
+        self.parts("", false)
     }
 
     fn serialize_struct_variant(
@@ -179,7 +205,7 @@ impl Serializer for Hasher {
         variant: &str,
         _: usize,
     ) -> Result<Parts, Error> {
-        Parts::new(variant, false)
+        self.parts(variant, false)
     }
 
     fn is_human_readable(&self) -> bool {
@@ -217,7 +243,7 @@ impl ser::SerializeMap for Parts {
     type Error = Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        key.serialize(Hasher).map(|hash| self.key = hash)
+        hash(key, self.order).map(|hash| self.key = hash)
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {

@@ -2,7 +2,9 @@
 //! `althing-sim` under simulated faults. Both use the commands and snapshots of this crate.
 
 mod codec;
+mod context;
 mod digest;
+mod order;
 #[doc(hidden)]
 mod receipts;
 #[doc(hidden)]
@@ -13,27 +15,34 @@ mod roster;
 mod state;
 
 use std::io::{self, Read, Write};
+use std::time::SystemTime;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use context::Context;
 pub use digest::digest;
 #[doc(hidden)]
 pub use {
     codec::encode,
+    digest::digest_to_compare,
     receipts::{Refusal, Ticket},
-    record::Record,
+    record::{Record, Stamp},
     roster::Roster,
     state::{Fault, State, catch_panic},
 };
 
 /// A state that changes only by commands. Every node starts with the [`Default`], and applies the
-/// same commands in the same order.
+/// same commands in the same order. Implement [`Self::apply`] or [`Self::apply_with`].
 pub trait StateMachine: Snapshot + Default + Send + Sync + 'static {
     /// A change. It is stored with the names of its variants and fields.
     type Command: Serialize + DeserializeOwned;
     /// What the proposer gets. Use a `Result` for commands that can be refused.
     type Output: Serialize + DeserializeOwned + Send + 'static;
+
+    /// Keeps the folders, backups and nodes of other machines away. It has at most 64 letters,
+    /// digits, `.`, `_` and `-`. A cluster without a name can get one, which then never changes.
+    const NAME: &'static str = "";
 
     /// Raise it when the state's fields or the commands change. States are compared only while all
     /// members have the same version.
@@ -41,10 +50,29 @@ pub trait StateMachine: Snapshot + Default + Send + Sync + 'static {
 
     /// Changes the state. The result must depend only on the state and the command: not on a clock,
     /// a random number, a file or the order of a `HashMap`. A restart applies commands again.
-    fn apply(&mut self, command: Self::Command) -> Self::Output;
+    ///
+    /// # Panics
+    /// The default does, because only a machine with [`Self::apply_with`] may lack this.
+    fn apply(&mut self, _command: Self::Command) -> Self::Output {
+        panic!("this machine has no `apply`; implement it, or implement and call `apply_with`")
+    }
+
+    /// Like [`Self::apply`], with a time and a seed that are the same on every node.
+    fn apply_with(&mut self, command: Self::Command, _context: Context) -> Self::Output {
+        self.apply(command)
+    }
+
+    /// Returns when [`Self::wake`] has work. It is called before each command, so keep it cheap.
+    fn wake_at(&self) -> Option<SystemTime> {
+        None
+    }
+
+    /// Changes the state once the log's time has reached [`Self::wake_at`]: before the next
+    /// command, and also if none comes. The rules of [`Self::apply`] hold.
+    fn wake(&mut self, _context: Context) {}
 
     /// Returns the first [`Self::VERSION`] that knows `command`. Proposing it fails while a member
-    /// has an older one.
+    /// has an older one. Once it is applied, the cluster refuses older versions for good.
     fn needs_version(_command: &Self::Command) -> u32 {
         0
     }
@@ -87,6 +115,6 @@ impl<T: Serialize + DeserializeOwned> Snapshot for T {
     }
 
     fn digest(&self) -> io::Result<u64> {
-        digest(self)
+        digest_to_compare(self)
     }
 }

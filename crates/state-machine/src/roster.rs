@@ -5,6 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use althing_core::{Index, NodeId};
 use serde::{Deserialize, Serialize};
 
+/// The bit of a started version that says that the member knows [stamps](crate::Stamp). Version
+/// 0.2.0 keeps it in its snapshots, clears it when it starts, and compares no states beside it.
+const KNOWS_STAMPS: u32 = 1 << 31;
+
 /// It keeps removed members too, whose number the configuration limits.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Roster {
@@ -15,15 +19,42 @@ pub struct Roster {
     /// Those that have received a snapshot since they last agreed in a comparison.
     #[serde(default)]
     copies: BTreeSet<u64>,
+    /// The highest version that a stamp has needed. It is `None` before the first stamp.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cluster_version: Option<u32>,
 }
 
 impl Roster {
+    /// Returns what a member records at its start, or `None` if `version` is too high.
+    pub const fn started_version(version: u32) -> Option<u32> {
+        if version < KNOWS_STAMPS { Some(version | KNOWS_STAMPS) } else { None }
+    }
+
     pub fn names(&self) -> BTreeMap<NodeId, String> {
         self.started.iter().filter_map(|(id, it)| Some((NodeId::new(*id)?, it.0.clone()))).collect()
     }
 
     pub fn version(&self, node: NodeId) -> Option<u32> {
-        self.started.get(&node.number()).map(|it| it.1)
+        self.started.get(&node.number()).map(|it| it.1 & !KNOWS_STAMPS)
+    }
+
+    /// Returns whether the member's last start was with a library that knows no stamps.
+    pub fn has_old_library(&self, node: NodeId) -> bool {
+        self.started.get(&node.number()).is_some_and(|it| it.1 & KNOWS_STAMPS == 0)
+    }
+
+    pub const fn cluster_version(&self) -> Option<u32> {
+        self.cluster_version
+    }
+
+    /// Returns what a backup keeps.
+    #[must_use]
+    pub fn without_members(&self) -> Self {
+        Self { cluster_version: self.cluster_version, ..Self::default() }
+    }
+
+    pub(crate) const fn set_cluster_version(&mut self, version: u32) {
+        self.cluster_version = Some(version);
     }
 
     pub fn diverged_by(&self, node: NodeId) -> Option<u64> {

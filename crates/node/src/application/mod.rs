@@ -82,15 +82,18 @@ impl KeyStore {
 
 impl Application for KeyStore {
     type State = Keyspace;
+    type Factory = ();
     type Request = Request;
     type Output = Outcome;
     type Finished = LongCommandResult;
 
-    fn initial() -> Keyspace {
-        Keyspace::new()
+    fn factory(&self) {}
+
+    fn initial((): &()) -> Result<Keyspace, String> {
+        Ok(Keyspace::new())
     }
 
-    fn restore(store: &SnapshotStore<RealDisk>, id: LogId) -> Result<Keyspace, String> {
+    fn restore((): &(), store: &SnapshotStore<RealDisk>, id: LogId) -> Result<Keyspace, String> {
         snapshots::restore(store, id)
     }
 

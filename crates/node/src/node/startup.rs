@@ -133,7 +133,7 @@ impl Startup {
         let info = self.node_info(identity, is_plain);
         let Self { settings, tls, life, .. } = self;
         let (recovered, keyspace) =
-            RecoveredNode::recover::<KeyStore>(&for_runtime, disk, identity)?;
+            RecoveredNode::recover::<KeyStore>(&for_runtime, disk, identity, &())?;
         let shared = Arc::new(
             Shared::new(info, stopped.clone(), keyspace)
                 .lacking_auth_if(enables_auth_later(&recovered)),

@@ -1,5 +1,6 @@
 //! The interface between the driver and the state that it replicates.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,8 @@ use crate::runtime::{NodeError, Progress, Proposals, ProposedCommand};
 pub trait Application: Send + 'static {
     /// What a snapshot holds.
     type State: Send + 'static;
+    /// What the creation of a state needs.
+    type Factory: Send + 'static;
     /// What its clients send to the driver.
     type Request: Send;
     /// The result of a proposal.
@@ -26,11 +29,17 @@ pub trait Application: Send + 'static {
     /// The result of the work on another thread.
     type Finished: Send;
 
+    fn factory(&self) -> Self::Factory;
+
     /// Returns the state before the first entry.
-    fn initial() -> Self::State;
+    fn initial(factory: &Self::Factory) -> Result<Self::State, String>;
 
     /// Reads a snapshot. This runs on another thread.
-    fn restore(store: &SnapshotStore<RealDisk>, id: LogId) -> Result<Self::State, String>;
+    fn restore(
+        factory: &Self::Factory,
+        store: &SnapshotStore<RealDisk>,
+        id: LogId,
+    ) -> Result<Self::State, String>;
 
     fn has_started_members(state: &Self::State) -> bool;
 
@@ -94,6 +103,16 @@ pub trait Application: Send + 'static {
 
     fn standing(&self, _member: NodeId) -> Standing {
         Standing::default()
+    }
+
+    /// Returns whether a learner that has caught up may be promoted automatically.
+    fn may_vote(&self, _member: NodeId) -> bool {
+        true
+    }
+
+    /// Returns further addresses to dial, if they have changed since the last call.
+    fn take_listed_addresses(&mut self) -> Option<BTreeMap<NodeId, String>> {
+        None
     }
 
     /// This node, as the leader, starts to send its snapshot to a member.

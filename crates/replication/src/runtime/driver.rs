@@ -8,6 +8,7 @@ mod snapshots;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -50,6 +51,8 @@ pub(crate) struct Driver<R: Replica, A: Application> {
     log: Sender<LogWrite>,
     snapshots: Sender<SnapshotJob>,
     peers: Peers,
+    /// Where the program's settings have members, which can have moved while they were apart.
+    listed_addresses: BTreeMap<NodeId, String>,
     progress: Progress<A::Output>,
     reads: Reads,
     /// Membership changes that were forwarded to the leader and await a response.
@@ -136,6 +139,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
             log: config.log,
             snapshots: config.snapshots,
             peers: config.peers,
+            listed_addresses: BTreeMap::new(),
             application: config.application,
             progress: Progress::new(config.applied, config.request_timeout, snapshot_turns),
             reads: Reads::new(config.request_timeout, config.read_retry, config.first_read_id),
@@ -426,9 +430,12 @@ impl<R: Replica, A: Application> Driver<R, A> {
                 self.progress.proposals.mark_in_doubt();
                 self.application.abandon();
                 self.installing = Some(snapshot);
+                let factory = self.application.factory();
                 self.send_snapshot_job(SnapshotJob::Restore {
                     id: snapshot,
-                    restore: |store, id| Ok(Box::new(A::restore(store, id)?)),
+                    restore: Box::new(move |store, id| {
+                        Ok(Box::new(A::restore(&factory, store, id)?))
+                    }),
                 })?;
             }
             Output::Transfer { to, outcome } => self.on_transfer_finished(to, outcome),
@@ -482,6 +489,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         self.reads.expire_and_retry(now, self.timeout_extension());
         self.member_requests.expire(now);
         self.propose_cluster_identity(now);
+        self.follow_listed_addresses();
         self.auto_promote_learner(now);
         self.resign_if_installing_snapshot(now);
         self.send_probes_if_due(now);

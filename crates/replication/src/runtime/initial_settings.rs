@@ -10,6 +10,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
+use crate::runtime::names::Names;
 use crate::runtime::settings::{MemberAddress, Settings};
 
 pub const FILE: &str = "initial-settings.json";
@@ -39,7 +40,7 @@ impl Settings {
     pub fn save_initial(&self) -> io::Result<()> {
         let members =
             self.members.iter().map(|member| json!({ "name": member.name, "peer": member.peer }));
-        let record = json!({
+        let mut record = json!({
             "name": self.name,
             "members": members.collect::<Vec<_>>(),
             "join": self.join,
@@ -47,6 +48,11 @@ impl Settings {
             "consensus": self.consensus.to_string(),
             "write_quorum": self.write_quorum.map_or(0, NonZero::get),
         });
+
+        if self.names != Names::default() {
+            record["machine"] = json!(self.names.machine);
+            record["cluster"] = json!(self.names.cluster);
+        }
 
         let path = self.data.join(FILE);
         let text = format!("{record}\n");
@@ -72,6 +78,10 @@ impl Settings {
             members: record["members"].as_array()?.iter().map(member).collect::<Option<_>>()?,
             join: record["join"].as_array()?.iter().map(text).collect::<Option<_>>()?,
             cluster_token: text(&record["cluster_token"])?,
+            names: Names {
+                machine: text(&record["machine"]).unwrap_or_default(),
+                cluster: text(&record["cluster"]).unwrap_or_default(),
+            },
             consensus: record["consensus"].as_str()?.parse().ok()?,
             write_quorum: NonZero::new(record["write_quorum"].as_u64()?.try_into().ok()?),
             ..self.clone()

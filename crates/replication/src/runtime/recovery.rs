@@ -59,6 +59,7 @@ impl RecoveredNode {
         settings: &Settings,
         disk: RealDisk,
         node_identity: NodeIdentity,
+        factory: &A::Factory,
     ) -> Result<(Self, A::State), NodeError> {
         let mut opened = Store::open(
             disk.clone(),
@@ -79,12 +80,13 @@ impl RecoveredNode {
 
         let (begin, configuration, state) = match opened.snapshot {
             Some(id) => {
-                let state = A::restore(&opened.snapshots, id).map_err(NodeError::Snapshot)?;
+                let state =
+                    A::restore(factory, &opened.snapshots, id).map_err(NodeError::Snapshot)?;
                 let configuration = opened.snapshots.configuration(id);
                 let failed = |error: SnapshotError| NodeError::Snapshot(error.to_string());
                 (id, configuration.map_err(failed)?, state)
             }
-            None => (LogId::ZERO, None, A::initial()),
+            None => (LogId::ZERO, None, A::initial(factory).map_err(NodeError::Snapshot)?),
         };
 
         let mut entries = std::mem::take(&mut opened.recovered.entries);

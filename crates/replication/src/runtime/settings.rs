@@ -12,6 +12,7 @@ use althing_core::{ClusterId, NodeId, Voters};
 
 use crate::runtime::consensus::Consensus;
 use crate::runtime::members::MemberInfo;
+use crate::runtime::names::Names;
 use crate::runtime::peers::NodeIdentity;
 use crate::runtime::tls::TlsFiles;
 
@@ -25,6 +26,7 @@ pub struct Settings {
     pub join: Vec<String>,
     pub advertise_peer: String,
     pub cluster_token: String,
+    pub names: Names,
     pub consensus: Consensus,
     pub write_quorum: Option<NonZero<u8>>,
     pub election_timeout: Duration,
@@ -117,6 +119,7 @@ impl Settings {
             join: Vec::new(),
             advertise_peer: String::new(),
             cluster_token: "althing".to_owned(),
+            names: Names::default(),
             consensus: Consensus::default(),
             write_quorum: None,
             election_timeout: Duration::from_secs(1),
@@ -208,6 +211,11 @@ impl Settings {
             ClusterId(fingerprint(&[&configured_cluster_id.to_string(), &format!("{backup:x}")]))
         });
         NodeIdentity { cluster, node: self.node_id(&self.name) }
+    }
+
+    /// Returns what a handshake says that this node speaks.
+    pub(crate) fn named_protocol(&self) -> String {
+        self.names.after(self.consensus.wire_protocol())
     }
 
     /// Returns the peer URL for `host:port`.

@@ -41,12 +41,14 @@ pub(crate) enum SnapshotJob {
     /// Stores a chunk received from a peer.
     Store(Chunk),
     /// Builds a state from a stored snapshot.
-    Restore { id: LogId, restore: fn(&SnapshotStore<RealDisk>, LogId) -> Result<AnyState, String> },
+    Restore { id: LogId, restore: Restore },
     /// Hashes the state at `index` for the corruption check of member `to`.
     Hash { index: Index, to: NodeId, snapshot: Box<dyn Frozen> },
     /// Drops a replaced state, which is too slow for the consensus thread.
     Discard(AnyState),
 }
+
+type Restore = Box<dyn FnOnce(&SnapshotStore<RealDisk>, LogId) -> Result<AnyState, String> + Send>;
 
 /// Starts the snapshot thread. It exits when the sender is dropped.
 pub(crate) fn start(

@@ -42,7 +42,7 @@ async fn run_bootstrap_check(
 ) -> Result<NodeIdentity, NodeError> {
     let identity = settings.identity(None);
     let NodeIdentity { cluster, node } = identity;
-    let protocol = settings.consensus.wire_protocol().to_owned();
+    let protocol = settings.named_protocol();
     let others = settings.members.iter().filter(|member| member.name != settings.name);
     let check = BootstrapCheck {
         request: BootstrapRequest { cluster, node, protocol },
@@ -78,7 +78,7 @@ fn joiner<'a>(settings: &'a Settings, transport: &'a Transport) -> Joiner<'a> {
     Joiner {
         members: &settings.join,
         address: &settings.advertise_peer,
-        protocol: settings.consensus.wire_protocol(),
+        protocol: settings.named_protocol(),
         transport,
     }
 }

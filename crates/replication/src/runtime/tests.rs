@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use althing_core::{ClusterId, NodeId};
 
-use super::{Application as _, Host, NodeIdentity, ReplicaState};
+use super::{Host, NodeIdentity, ReplicaState};
 use crate::StateMachine;
-use crate::applier::Applier;
+use crate::factory::Factory;
 use crate::host::MachineHost;
 
 #[derive(Default, serde::Serialize, serde::Deserialize)]
@@ -29,7 +29,7 @@ pub(super) fn node(number: u64) -> NodeId {
 pub(super) fn machine_host() -> Arc<MachineHost<Sum>> {
     let identity = NodeIdentity { cluster: ClusterId(1), node: node(1) };
     let replica = ReplicaState::new(identity, [].into(), Duration::from_secs(60));
-    Arc::new(MachineHost::new(replica, Applier::initial()))
+    Arc::new(MachineHost::new(replica, Arc::default(), Factory::of_trait()))
 }
 
 pub(super) fn host() -> Arc<dyn Host> {

@@ -81,6 +81,7 @@ impl<A: Application> Runtime<A> {
         let context = PeerContext {
             identity: NodeIdentity { cluster: shared.cluster, node: shared.node },
             configured_cluster_id: settings.cluster_id(),
+            names: settings.names.clone(),
             transport,
             membership: shared.subscribe_membership(),
             own_addresses: settings.own_addresses(),

@@ -10,6 +10,8 @@ use super::*;
 async fn a_retry_after_an_unknown_outcome_applies_once() {
     let cluster = Cluster::new(Consensus::Raft);
     let nodes = cluster.open_all::<Counter>(|it| it.request_timeout(Duration::from_secs(2))).await;
+    // A node's first command waits for a majority before it is proposed.
+    join_all(nodes.iter().map(|node| node.propose(&0))).await;
     let leader = nodes[0].leader().borrow().clone();
     let index = NAMES.iter().position(|it| Some(*it) == leader.as_deref()).expect("a leader");
     join_all([1, 2].map(|it| nodes[(index + it) % 3].shutdown())).await;
@@ -110,8 +112,21 @@ async fn a_state_streams_its_own_snapshot_to_a_late_node() {
         a.propose(&byte).await.expect("a majority");
     }
     let expected = a.read(|it| it.0.clone()).await.expect("a majority");
-    let c = open::<Blob>(cluster.config("c")).await;
+
+    let (made, origins) = std::sync::mpsc::channel();
+    let factory = move |snapshot: Option<&mut dyn Read>| {
+        made.send(snapshot.is_some()).expect("the test waits");
+        snapshot.map_or_else(|| Ok(Blob::default()), Blob::load)
+    };
+    let c = Replicated::open_with(cluster.config("c"), factory).await.expect("it opens");
     assert!(c.read(|it| it.0 == expected).await.expect("it catches up"));
+    // The first state is from its own folder.
+    assert_eq!(origins.try_iter().nth(1), Some(true));
+
+    c.shutdown().await.expect("it stops");
+    let failing =
+        Replicated::<Blob>::open_with(cluster.config("c"), |_| Err(io::Error::other("no file")));
+    fails(failing.await, ErrorKind::Stopped, "no file");
 }
 
 #[tokio::test]
@@ -170,4 +185,16 @@ async fn a_survivor_founds_a_new_cluster_with_its_backup() {
     assert_eq!(b.read(|it| it.0).await.ok(), Some(70));
     assert_eq!(b.propose_once("one", &70).await.ok(), Some(70));
     assert_eq!(c.propose(&1).await.ok(), Some(71));
+}
+
+#[tokio::test]
+async fn the_figures_of_a_node_reach_the_recorder() {
+    let builder = metrics_exporter_prometheus::PrometheusBuilder::new();
+    let recorder = builder.install_recorder().expect("no other test has one");
+    let cluster = Cluster::new(Consensus::Raft);
+    let config = Config::new(cluster.data("a"), "a", &cluster.members[..1]).cluster("measured");
+    let _node = open::<Counter>(config).await;
+
+    let line = r#"althing_replication_is_leader{machine="",cluster="measured",member="a"} 1"#;
+    until("it is recorded", async || recorder.render().contains(line)).await;
 }

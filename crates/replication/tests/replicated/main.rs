@@ -1,8 +1,10 @@
 //! A user's machine on real nodes.
 
 mod calls;
+mod identity;
 mod mistakes;
 mod processes;
+mod time;
 
 use std::time::{Duration, Instant};
 

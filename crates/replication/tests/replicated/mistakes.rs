@@ -199,11 +199,62 @@ async fn a_new_command_waits_for_the_upgrade_or_stops_an_old_node() {
     fails(stopped(&c).await, ErrorKind::Stopped, "unknown field `factor`");
     let c = upgrade(&c, "c").await;
     until("all know its version", async || c.propose(&times(2)).await.ok() == Some(53)).await;
+
     let address = format!("127.0.0.1:{}", free_port());
     for _ in 0..2 {
         a.add_member(&address).await.expect("a retry is harmless");
     }
-    fails(a.propose(&times(2)).await, ErrorKind::Unavailable, &address);
+    assert_eq!(a.propose(&times(2)).await.ok(), Some(73), "an absent member is not too old");
+}
+
+/// A counter whose every command needs its version.
+#[derive(Default, Serialize, Deserialize)]
+struct Versioned<const NUMBER: u32>(i64);
+
+impl<const NUMBER: u32> StateMachine for Versioned<NUMBER> {
+    type Command = i64;
+    type Output = i64;
+    const VERSION: u32 = NUMBER;
+
+    fn apply(&mut self, amount: i64) -> i64 {
+        self.0 += amount;
+        self.0
+    }
+
+    fn needs_version(_: &i64) -> u32 {
+        NUMBER
+    }
+}
+
+#[tokio::test]
+async fn the_version_of_a_cluster_shuts_older_joiners_and_restores_out() {
+    let cluster = Cluster::new(Consensus::Raft);
+    let a = open::<Versioned<2>>(Config::new(cluster.data("a"), "a", &cluster.members[..1])).await;
+    a.propose(&1).await.expect("it is alone");
+    a.add_member(&cluster.members[1][2..]).await.expect("it is alone");
+
+    let old = open::<Versioned<1>>(cluster.config("b").join(true)).await;
+    fails(stopped(&old).await, ErrorKind::Stopped, "needs version 2");
+    assert_eq!(a.propose(&1).await.ok(), Some(2), "the joiner has no vote");
+    let _b = open::<Versioned<2>>(cluster.config("b")).await;
+    until("it votes", async || a.status().members.iter().all(|it| it.is_voter)).await;
+
+    let file = cluster.data("backup");
+    a.backup(&file).await.expect("a majority");
+    let new = Cluster::new(Consensus::Raft);
+    fails(
+        Replicated::<Versioned<1>>::restore(&new.config("a"), &file),
+        ErrorKind::Input,
+        "version 2",
+    );
+    let [a, _b] = join_all(["a", "b"].map(async |name| {
+        Replicated::<Versioned<2>>::restore(&new.config(name), &file).expect("it is empty");
+        open::<Versioned<2>>(new.config(name)).await
+    }))
+    .await
+    .try_into()
+    .expect("there are two");
+    assert_eq!(a.propose(&1).await.ok(), Some(3), "a majority is enough");
 }
 
 #[tokio::test]

@@ -2,8 +2,11 @@
 //!
 //! A seed gives a cluster with crashes, partitions, snapshots and changes of members. Each of its
 //! nodes has one of your machines, and each write in its log stands for one of your commands. The
-//! machine applies, saves, restarts and loads whenever its node does.
+//! machine applies, saves, restarts and loads whenever its node does. The log's time moves in steps
+//! of milliseconds to days. At the end, a further machine applies the whole log.
 
+#[doc(hidden)]
+pub mod real_clock;
 mod replicas;
 
 use std::fmt;
@@ -22,7 +25,8 @@ use crate::{Options, PaxosProtocol, Protocol, RaftProtocol, Settings, draw_world
 ///
 /// # Errors
 /// Two nodes differ in a state or an output, a snapshot changes the state, the invariant does not
-/// hold, or the machine panics.
+/// hold, or the machine panics. With [`move_real_clock`](crate::move_real_clock), also if the
+/// machine depends on the real clock.
 ///
 /// # Panics
 /// There are no seeds.
@@ -48,6 +52,8 @@ where
                 .flatten()
                 .map_err(|cause| Failure { seed, message: format!("{node} {step}: {cause}") })?;
         }
+        let replayed = catch_panic(|| replicas.replay()).flatten();
+        replayed.map_err(|cause| Failure { seed, message: format!("a late node {cause}") })?;
         report.commands += replicas.command_count();
     }
     Ok(report)

@@ -1,21 +1,32 @@
 //! The machines of one run, and the checks after each of their steps.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::fmt::Debug;
+use std::time::SystemTime;
 
 use althing_core::{Index, NodeId, Random};
-use althing_state_machine::{Record, State, StateMachine, digest, encode};
+use althing_state_machine::{Record, Stamp, State, StateMachine, digest_to_compare, encode};
 
-use super::Step;
+use super::{Step, real_clock};
 
 /// The longest text of a value in a message, in bytes.
 const SHOWN_MAX: usize = 600;
 const CAUSES: &str = "`apply` depends on a HashMap's order, a clock, or a field that is not saved";
+/// The log's first time, in nanoseconds. The year is 2100, which no real clock has reached.
+const START_TIME: u64 = 4_102_444_800 * SECOND;
+const SECOND: u64 = 1_000_000_000;
+/// The longest steps of the log's time. Each entry draws one of these.
+const TIME_STEPS: [u64; 8] =
+    [0, SECOND / 100, SECOND / 100, SECOND, SECOND, 60 * SECOND, 3600 * SECOND, 86_400 * SECOND];
 
 pub(super) struct Replicas<M> {
     random: Random,
+    /// Draws the stamps, so that these do not change the commands of a seed.
+    stamps: Random,
+    time: u64,
     states: BTreeMap<NodeId, State<M>>,
+    /// The last entry in each state.
+    applied: BTreeMap<NodeId, Index>,
     /// The record of each command, and its text.
     commands: BTreeMap<Index, (Vec<u8>, String)>,
     /// What the first node got from each command.
@@ -35,7 +46,10 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + PartialEq + Debug> Replica
     pub(super) const fn new(seed: u64) -> Self {
         Self {
             random: Random::new(seed),
+            stamps: Random::new(!seed),
+            time: START_TIME,
             states: BTreeMap::new(),
+            applied: BTreeMap::new(),
             commands: BTreeMap::new(),
             results: BTreeMap::new(),
             snapshots: BTreeMap::new(),
@@ -60,20 +74,72 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + PartialEq + Debug> Replica
             }
             Step::Save(index) => _ = self.snapshots.insert(index, save(&self.states[&node])?),
             Step::Apply(index) => {
-                if let Entry::Vacant(entry) = self.commands.entry(index) {
-                    let command = command(&mut self.random, &self.states[&node].machine);
-                    let text = show(&command);
-                    let (bytes, _) = encode(&command)
-                        .map_err(|error| format!("cannot store the command {text}: {error}"))?;
-                    Record::Command(None, &bytes).encode(&mut entry.insert((Vec::new(), text)).0);
+                if !self.commands.contains_key(&index) {
+                    let drawn = self.draw_record(node, command)?;
+                    self.commands.insert(index, drawn);
                 }
-                self.apply(node, index, invariant).map_err(|cause| {
-                    let state = show(&self.states[&node].machine);
-                    format!("{cause}\ncommand: {}\nstate:   {state}", self.commands[&index].1)
-                })?;
+                self.apply(node, index, invariant)
+                    .map_err(|cause| self.describe(&cause, index, &self.states[&node]))?;
             }
         }
+
+        if let Step::Start(index) | Step::Install(index) | Step::Apply(index) = step {
+            self.applied.insert(node, index);
+        }
         Ok(())
+    }
+
+    /// Applies the whole log to a further machine, and compares that with each node's last state.
+    pub(super) fn replay(&self) -> Result<(), String> {
+        let mut state = State::<M>::default();
+        for (index, (record, _)) in &self.commands {
+            let first = &self.results[index];
+            let compare = |state: &mut State<M>| {
+                let own = real_clock::much_later(|| state.apply(*index, record));
+                Applied::new(first.node, state, own.map_err(|it| it.to_string())?)?
+                    .compare(first)?;
+
+                let mut peers = self.applied.iter().filter(|(_, applied)| *applied == index);
+                let other = peers.find(|(node, _)| self.states[node].machine != state.machine);
+                other.map_or(Ok(()), |(node, _)| Err(differs_from(*node)))
+            };
+            compare(&mut state).map_err(|cause| {
+                format!("applies entry {index}: {}", self.describe(&cause, *index, &state))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Returns the next record and its text. It can be a tick if the machine asks to be woken.
+    fn draw_record(
+        &mut self,
+        node: NodeId,
+        command: impl FnOnce(&mut Random, &M) -> M::Command,
+    ) -> Result<(Vec<u8>, String), String> {
+        let machine = &self.states[&node].machine;
+        let wake_at = machine
+            .wake_at()
+            .map(|time| time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos());
+        let tick =
+            wake_at.and_then(|time| time.try_into().ok()).filter(|_| self.stamps.below(8) == 0);
+
+        let longest = TIME_STEPS[self.stamps.below(TIME_STEPS.len() as u64) as usize];
+        self.time =
+            tick.unwrap_or(self.time.saturating_add(self.stamps.below(longest + 1))).max(self.time);
+        let stamp = Stamp { time: self.time, seed: self.stamps.next_u64(), version: 0 };
+
+        let mut record = Vec::new();
+        if tick.is_some() {
+            Record::Tick(stamp).encode(&mut record);
+            return Ok((record, "none; it is woken".to_owned()));
+        }
+
+        let command = command(&mut self.random, machine);
+        let text = show(&command);
+        let (bytes, _) = encode(&command)
+            .map_err(|error| format!("cannot store the command {text}: {error}"))?;
+        Record::Command(Some(stamp), None, &bytes).encode(&mut record);
+        Ok((record, text))
     }
 
     fn apply(
@@ -83,25 +149,44 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + PartialEq + Debug> Replica
         invariant: impl Fn(&M) -> bool,
     ) -> Result<(), String> {
         let state = self.states.get_mut(&node).expect("it has started");
-        let output = state.apply(&self.commands[&index].0).map_err(|fault| fault.to_string())?;
-        let output = output.and_then(Result::ok).expect("a command without an ID has an output");
-        let own = Applied {
-            node,
-            state: state.machine.digest().map_err(|error| error.to_string())?,
-            output: digest(&output).ok(),
-            shown_output: show(&output),
-        };
-        let first = self.results.entry(index).or_insert_with(|| own.clone());
-        let Applied { node: other, shown_output: theirs, .. } = first;
-        if own.output != first.output {
-            let ours = own.shown_output;
-            return Err(format!("it returns {ours}, but {other} has returned {theirs}; {CAUSES}"));
-        }
-        if own.state != first.state {
-            return Err(format!("its state differs from the one that {other} had; {CAUSES}"));
-        }
+        let output = state.apply(index, &self.commands[&index].0).map_err(|it| it.to_string())?;
+        let own = Applied::new(node, state, output)?;
+        own.compare(self.results.entry(index).or_insert_with(|| own.clone()))?;
         if invariant(&state.machine) { Ok(()) } else { Err("the invariant does not hold".into()) }
     }
+
+    fn describe(&self, cause: &str, index: Index, state: &State<M>) -> String {
+        format!("{cause}\ncommand: {}\nstate:   {}", self.commands[&index].1, show(&state.machine))
+    }
+}
+
+impl Applied {
+    fn new<M: StateMachine<Output: Debug>, E>(
+        node: NodeId,
+        state: &State<M>,
+        output: Option<Result<M::Output, E>>,
+    ) -> Result<Self, String> {
+        let output = output.and_then(Result::ok);
+        Ok(Self {
+            node,
+            state: state.machine.digest().map_err(|error| error.to_string())?,
+            output: output.as_ref().and_then(|output| digest_to_compare(output).ok()),
+            shown_output: output.as_ref().map(show).unwrap_or_default(),
+        })
+    }
+
+    fn compare(&self, first: &Self) -> Result<(), String> {
+        let Self { node: other, shown_output: theirs, .. } = first;
+        if self.output != first.output {
+            let ours = &self.shown_output;
+            return Err(format!("it returns {ours}, but {other} has returned {theirs}; {CAUSES}"));
+        }
+        if self.state == first.state { Ok(()) } else { Err(differs_from(*other)) }
+    }
+}
+
+fn differs_from(other: NodeId) -> String {
+    format!("its state differs from the one that {other} had; {CAUSES}")
 }
 
 fn save<M: StateMachine + PartialEq + Debug>(state: &State<M>) -> Result<Vec<u8>, String> {
@@ -122,7 +207,8 @@ fn save<M: StateMachine + PartialEq + Debug>(state: &State<M>) -> Result<Vec<u8>
 }
 
 fn load<M: StateMachine>(mut bytes: &[u8]) -> Result<State<M>, String> {
-    State::load(&mut bytes).map_err(|error| format!("the snapshot cannot be loaded: {error}"))
+    State::load(&mut bytes, M::load)
+        .map_err(|error| format!("the snapshot cannot be loaded: {error}"))
 }
 
 fn show(value: &impl Debug) -> String {

@@ -160,7 +160,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
 
         for (node, info) in membership.member_infos(&membership.current) {
             let is_due = info.auto_promote && is_learner(node) && is_caught_up(node);
-            if !is_due || !self.peers.is_connected(node) {
+            if !is_due || !self.peers.is_connected(node) || !self.application.may_vote(node) {
                 continue;
             }
             let response = self.validate_and_propose_change(now, &MemberChange::Promote { node });
@@ -275,9 +275,22 @@ impl<R: Replica, A: Application> Driver<R, A> {
         self.update_peer_connections();
     }
 
+    pub(super) fn follow_listed_addresses(&mut self) {
+        if let Some(listed) = self.application.take_listed_addresses() {
+            self.listed_addresses = listed;
+            self.update_peer_connections();
+        }
+    }
+
     pub(super) fn update_peer_connections(&mut self) {
         let membership = self.shared.membership();
-        self.peers.set_members(membership.addresses());
+        let mut addresses = membership.addresses();
+        for (member, known) in &mut addresses {
+            let listed = self.listed_addresses.get(member).filter(|it| !known.contains(it));
+            known.extend(listed.cloned());
+        }
+
+        self.peers.set_members(addresses);
         self.shared.metrics().round_trips.retain(|peer| membership.current.contains(peer));
     }
 

@@ -103,13 +103,14 @@ impl Replica for LaggingReplica {
 async fn driver() -> (Driver<LaggingReplica, Applier<Sum>>, Receiver<SnapshotJob>) {
     let second = Duration::from_secs(1);
     let machine = machine_host();
-    let application = Applier::start(machine.clone()).expect("a thread");
+    let application = Applier::start(machine.clone(), Vec::new()).expect("a thread");
     let shared: Arc<Shared> = machine;
     let cluster = shared.cluster;
     let (events, _events) = mpsc::unbounded_channel::<Event>();
     let folder = tempfile::tempdir().expect("a temporary folder");
     let disk = althing_storage::RealDisk::open(folder.path()).expect("an empty folder");
     let context = PeerContext {
+        names: crate::runtime::Names::default(),
         identity: NodeIdentity { cluster, node: shared.node },
         configured_cluster_id: cluster,
         transport: Arc::default(),

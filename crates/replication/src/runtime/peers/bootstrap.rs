@@ -35,6 +35,7 @@ use super::handshake::{
     BootstrapRequest, BootstrapResponse, Handshake, HelloResponse, OtherProtocol,
 };
 use super::outbound::request_bootstrap;
+use crate::runtime::Names;
 use crate::runtime::listener_set::{Accepted, ListenerSet, Socket};
 
 /// The bootstrap check of one initial member.
@@ -237,10 +238,17 @@ async fn check_history_by_name(
     mut request: BootstrapRequest,
     mut response: BootstrapResponse,
 ) -> Option<BootstrapResponse> {
+    let (_, names) = Names::split(&request.protocol);
+    let has_other_names = |protocol: &str| Names::split(protocol).1.contradicts(&names);
+
     // A peer reports one mismatch at a time.
     for _ in 0..2 {
         match response {
             BootstrapResponse::OtherCluster(cluster) => request.cluster = cluster,
+            // The member of that name in a cluster with other names is not this one.
+            BootstrapResponse::OtherProtocol(protocol) if has_other_names(&protocol) => {
+                return None;
+            }
             BootstrapResponse::OtherProtocol(protocol) => request.protocol = protocol,
             _ => return None,
         }

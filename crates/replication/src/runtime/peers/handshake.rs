@@ -6,6 +6,7 @@ use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{ClusterId, Index, NodeId};
 use althing_storage::recognition::Introduction;
 
+use crate::runtime::Names;
 use crate::runtime::members::{MemberInfo, decode_strings, encode_strings};
 
 /// The first bytes of every connection between peers.
@@ -19,8 +20,8 @@ const VERSION_WITHOUT_IDENTITY: u32 = 5;
 const INTRODUCTION_TAG: u8 = 7;
 /// The tag of a protocol mismatch response. It is the same in every version and response type.
 const PROTOCOL_MISMATCH_TAG: u8 = 4;
-/// Maximum size of a protocol name in bytes.
-const PROTOCOL_NAME_SIZE_MAX: usize = 64;
+/// Maximum size of a protocol name in bytes, with the [`Names`] after it.
+const PROTOCOL_NAME_SIZE_MAX: usize = 64 + 2 * Names::BYTES_MAX;
 
 /// The first message on a peer connection, sent by the dialing node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,15 +134,30 @@ pub(super) enum BootstrapResponse {
 
 /// The error for two nodes with different consensus protocols or protocol versions.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "consensus protocol mismatch: this node uses {ours} and the peer uses {theirs}; start all \
-     members of a cluster with the same consensus protocol and the same version"
-)]
 pub struct OtherProtocol {
     /// The protocol of this node, with the version of its messages.
     pub ours: String,
     /// The protocol of the peer, with the version of its messages.
     pub theirs: String,
+}
+
+impl fmt::Display for OtherProtocol {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [(ours, own_names), (theirs, their_names)] =
+            [&self.ours, &self.theirs].map(|text| Names::split(text));
+        if own_names != their_names {
+            return write!(
+                f,
+                "this node runs {own_names}, and the peer {their_names}; check the addresses of \
+                 the members, and give a new name to all running ones before another joins"
+            );
+        }
+        write!(
+            f,
+            "consensus protocol mismatch: this node uses {ours} and the peer uses {theirs}; start \
+             all members of a cluster with the same consensus protocol and the same version"
+        )
+    }
 }
 
 impl HelloResponse {

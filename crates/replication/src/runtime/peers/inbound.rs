@@ -22,6 +22,7 @@ use super::handshake::{
 use super::message::PeerMessage;
 use super::offers::{OfferedConnection, OfferedConnections};
 use super::transport::{Connection, Transport};
+use crate::runtime::Names;
 use crate::runtime::cluster_identity::{IdentityTracker, mismatch_message};
 use crate::runtime::connection_limit::{ConnectionLimiter, Slot};
 use crate::runtime::handle::Handle;
@@ -61,6 +62,7 @@ pub(crate) enum PeerEvent<M> {
 pub(super) struct Acceptor<M> {
     pub(super) identity: NodeIdentity,
     pub(super) configured_cluster_id: ClusterId,
+    pub(super) names: Names,
     pub(super) transport: Arc<Transport>,
     pub(super) offers: Arc<OfferedConnections>,
     pub(super) membership: watch::Receiver<MembershipView>,
@@ -212,9 +214,10 @@ impl<M: Message> Acceptor<M> {
     fn handle_hello(&self, hello: &Hello, relation: Relation) -> (HelloResponse, bool) {
         let (response, has_newer_addresses) =
             check_hello(self.identity, &self.membership.borrow(), hello);
+        let (protocol, names) = Names::split(&hello.protocol);
         let response = match self.peer_positions.detect_rollback(hello.from, hello.last) {
-            _ if hello.protocol != M::PROTOCOL => {
-                HelloResponse::OtherProtocol(M::PROTOCOL.to_owned())
+            _ if protocol != M::PROTOCOL || names.contradicts(&self.names) => {
+                HelloResponse::OtherProtocol(self.named_protocol())
             }
             Some(held) if response == HelloResponse::Accepted => HelloResponse::RolledBack { held },
             _ => response,
@@ -228,6 +231,10 @@ impl<M: Message> Acceptor<M> {
             _ => false,
         };
         (if is_withheld { HelloResponse::NotAMember } else { response }, has_newer_addresses)
+    }
+
+    fn named_protocol(&self) -> String {
+        self.names.after(M::PROTOCOL)
     }
 
     /// Whether the caller may hear that it was removed or rolled back.
@@ -286,6 +293,10 @@ impl<M: Message> Acceptor<M> {
     /// Responds to a bootstrap request. Local state is enough to reject the member, but only a
     /// linearizable read can confirm that it has never started.
     async fn handle_bootstrap_request(&self, request: &BootstrapRequest) -> BootstrapResponse {
+        if Names::split(&request.protocol).1.contradicts(&self.names) {
+            return BootstrapResponse::OtherProtocol(self.named_protocol());
+        }
+
         let members = self.handle.members();
         let named =
             members.iter().find(|(_, member)| bootstrap_id_of_name(&member.name) == request.node);
@@ -301,8 +312,8 @@ impl<M: Message> Acceptor<M> {
         if request.cluster != self.identity.cluster {
             return BootstrapResponse::OtherCluster(self.identity.cluster);
         }
-        if request.protocol != M::PROTOCOL {
-            return BootstrapResponse::OtherProtocol(M::PROTOCOL.to_owned());
+        if request.protocol != self.named_protocol() {
+            return BootstrapResponse::OtherProtocol(self.named_protocol());
         }
 
         if let Some(response) = self.bootstrap_rejection(node) {
@@ -365,8 +376,8 @@ impl<M: Message> Acceptor<M> {
 
     /// Responds to a join request by looking up its address after a linearizable read.
     async fn handle_join_request(&self, request: &JoinRequest) -> JoinResponse {
-        if request.protocol != M::PROTOCOL {
-            return JoinResponse::OtherProtocol(M::PROTOCOL.to_owned());
+        if request.protocol != self.named_protocol() {
+            return JoinResponse::OtherProtocol(self.named_protocol());
         }
         if self.handle.linearizable_barrier().await.is_err() {
             return JoinResponse::Unknown;

@@ -20,7 +20,7 @@ pub(crate) struct Joiner<'a> {
     pub(crate) members: &'a [String],
     /// The advertised peer address of this node.
     pub(crate) address: &'a str,
-    pub(crate) protocol: &'static str,
+    pub(crate) protocol: String,
     pub(crate) transport: &'a Transport,
 }
 
@@ -48,7 +48,7 @@ impl Joiner<'_> {
                         return Err(JoinError::StartedBefore(node));
                     }
                     Ok(JoinResponse::OtherProtocol(theirs)) => {
-                        let ours = self.protocol.to_owned();
+                        let ours = self.protocol.clone();
                         return Err(JoinError::OtherProtocol(OtherProtocol { ours, theirs }));
                     }
                     Ok(JoinResponse::NotAMember) => format!(
@@ -84,7 +84,7 @@ impl Joiner<'_> {
 
     async fn ask_to_join(&self, member: &str) -> Result<JoinResponse, String> {
         let request =
-            JoinRequest { protocol: self.protocol.to_owned(), address: self.address.to_owned() };
+            JoinRequest { protocol: self.protocol.clone(), address: self.address.to_owned() };
         request_join(self.transport, member, request).await
     }
 }

@@ -43,6 +43,7 @@ use offers::OfferedConnections;
 use outbound::{DialTarget, PeerSender, SendQueue};
 pub use transport::{PlainText, Transport};
 
+use crate::runtime::Names;
 use crate::runtime::cluster_identity::IdentityTracker;
 use crate::runtime::corruption_check::StateHashMessage;
 use crate::runtime::driver::Event;
@@ -66,6 +67,7 @@ pub(crate) struct PeerContext {
     /// The cluster ID derived from the settings alone. It differs from the actual ID if the cluster
     /// was restored from a backup.
     pub(crate) configured_cluster_id: ClusterId,
+    pub(crate) names: Names,
     pub(crate) transport: Arc<Transport>,
     pub(crate) membership: watch::Receiver<MembershipView>,
     /// The peer addresses of this node, as `host:port`.
@@ -118,6 +120,7 @@ impl Peers {
             offers: Arc::clone(&offers),
             identity: context.identity,
             configured_cluster_id: context.configured_cluster_id,
+            names: context.names.clone(),
             transport: context.transport.clone(),
             membership: context.membership.clone(),
             handle: context.handle.clone(),
@@ -220,6 +223,8 @@ impl Peers {
             identity: self.context.identity,
             peer,
             protocol: self.protocol,
+            names: self.context.names.clone(),
+            omits_names: false.into(),
             transport: self.context.transport.clone(),
             offers: Arc::clone(&self.offers),
             queue: Arc::clone(&queue),

@@ -21,6 +21,7 @@ use super::message::encode_identity;
 use super::offers::OfferedConnections;
 use super::transport::{Connection, Transport, with_timeout};
 use super::{Arc, NodeIdentity};
+use crate::runtime::Names;
 use crate::runtime::cluster_identity::{IdentityTracker, mismatch_message};
 use crate::runtime::driver::Event;
 use crate::runtime::handle::Handle;
@@ -111,6 +112,9 @@ pub(super) struct PeerSender {
     pub(super) identity: NodeIdentity,
     pub(super) peer: NodeId,
     pub(super) protocol: &'static str,
+    pub(super) names: Names,
+    /// Whether the last hello has shown that the peer knows no names.
+    pub(super) omits_names: AtomicBool,
     pub(super) transport: Arc<Transport>,
     pub(super) offers: Arc<OfferedConnections>,
     pub(super) queue: Arc<SendQueue>,
@@ -226,6 +230,13 @@ impl PeerSender {
         let last = self.handle.last_index();
         let ours = self.cluster_identity.introduction_for(self.peer, &*self.handle.shared);
         let mut greeted = self.send_hello(address, offered, last, Some(ours)).await?;
+        let knows_no_names = greeted.response == HelloResponse::OtherProtocol(self.protocol.into());
+        if knows_no_names && !self.omits_names.swap(true, Ordering::Relaxed) {
+            // This fails without an address, and the next offered connection gets that hello.
+            greeted = self.send_hello(address, None, last, Some(ours)).await?;
+        }
+        self.omits_names.store(false, Ordering::Relaxed);
+
         let theirs = greeted.introduction.unwrap_or(const { Introduction::of_older_version(true) });
         let relation = ours.relation(theirs);
 
@@ -246,6 +257,11 @@ impl PeerSender {
                 Some(Event::ReportedRollback { held, last })
             }
             HelloResponse::OtherCluster(_) => None,
+            HelloResponse::OtherProtocol(ref theirs)
+                if Names::split(theirs).1.contradicts(&self.names) =>
+            {
+                None
+            }
             _ if relation == Relation::Strangers => return Err(mismatch_message(ours, theirs)),
             HelloResponse::Accepted => {
                 self.cluster_identity.record_peer(self.peer, theirs.stored());
@@ -266,11 +282,16 @@ impl PeerSender {
         last: Index,
         introduction: Option<Introduction>,
     ) -> Result<GreetedConnection, String> {
+        let omits_names = self.omits_names.load(Ordering::Relaxed);
         let hello = Handshake::Hello(Hello {
             cluster: self.identity.cluster,
             from: self.identity.node,
             to: self.peer,
-            protocol: self.protocol.to_owned(),
+            protocol: if omits_names {
+                self.protocol.to_owned()
+            } else {
+                self.names.after(self.protocol)
+            },
             committed_index: self.membership.borrow().committed_index,
             last,
             addresses: self.own_addresses.to_vec(),
@@ -331,7 +352,7 @@ impl PeerSender {
     fn refusal_message(&self, refusal: HelloResponse) -> String {
         match refusal {
             HelloResponse::OtherProtocol(theirs) => {
-                let ours = self.protocol.to_owned();
+                let ours = self.names.after(self.protocol);
                 OtherProtocol { ours, theirs }.to_string()
             }
             refusal => refusal.to_string(),
