@@ -6,6 +6,9 @@
 use std::path::{Path, PathBuf};
 
 use althing_replication::runtime::initial_settings;
+use althing_replication::runtime::succession;
+#[doc(hidden)]
+pub use althing_replication::runtime::succession::Predecessors;
 use althing_storage::Store;
 
 /// Returns the place within `member`.
@@ -29,5 +32,7 @@ pub fn has_store(folder: &Path) -> bool {
 pub fn files(folder: &Path) -> Vec<String> {
     let entries = folder.read_dir().into_iter().flatten().flatten();
     let names = entries.filter_map(|it| it.file_name().into_string().ok());
-    names.filter(|it| Store::is_node_file(it) || it == initial_settings::FILE).collect()
+    let is_record =
+        |name: &str| name == initial_settings::FILE || succession::FILES.contains(&name);
+    names.filter(|it| Store::is_node_file(it) || is_record(it)).collect()
 }

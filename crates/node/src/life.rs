@@ -1,5 +1,7 @@
 //! How far a node has come. All its listeners read this.
 
+use std::sync::atomic::Ordering;
+
 use althing_core::Index;
 use tokio::sync::watch;
 
@@ -41,11 +43,24 @@ pub(crate) struct Admission {
 impl Admission {
     pub(crate) async fn run(self, handle: Handle, committed: Index) {
         handle.replica.replayed(committed).await;
+        raise_quota_above_size(&handle);
         if self.needs_auth {
             self.life.send_replace(Life::WAITING_FOR_PEERS);
             drop(self.replaying);
             initial_auth::wait_for_auth(&handle).await;
         }
         self.life.send_replace(Life::Serving(handle));
+    }
+}
+
+/// A store that has grown under a higher quota must still take writes.
+fn raise_quota_above_size(Handle { shared, .. }: &Handle) {
+    let size = shared.keyspace().size_bytes();
+    let needed = (size + size / 8).min(shared.options.raised_quota_max);
+    if shared.quota_bytes.fetch_max(needed, Ordering::Relaxed) < needed {
+        tracing::warn!(
+            "the quota is {needed} bytes, because the store has {size}; the memory limit can kill \
+             this node before that, so raise it"
+        );
     }
 }

@@ -22,6 +22,8 @@ pub struct Options {
     pub peer_names: AllowedNames,
     /// The clients that are admitted. Default: all.
     pub client_names: AllowedNames,
+    /// Up to this size, a start raises the quota above the size of the store. Default: zero.
+    pub raised_quota_max: u64,
     /// The time to apply a batch of entries from which the node warns. Default 100 ms.
     pub slow_apply: Duration,
     /// The time of a request from which the node warns. Default 300 ms.
@@ -36,6 +38,7 @@ impl Default for Options {
             trusts_any_peer: false,
             peer_names: AllowedNames::All,
             client_names: AllowedNames::All,
+            raised_quota_max: 0,
             slow_apply: Duration::from_millis(100),
             slow_request: Duration::from_millis(300),
         }

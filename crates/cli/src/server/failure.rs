@@ -44,7 +44,7 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
             "--initial-cluster lists several members, but the data folder has only this one",
             "move Althing's files out of the folder on every member, and import or restore the \
              same snapshot on each with all members in --initial-cluster. For a cluster of one, \
-             list only this member",
+             stop the others, and list only this member",
         ),
         NodeError::Start(_) => {
             ("the node cannot start", "check the resource limits of this process")
@@ -80,6 +80,30 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
         NodeError::Panicked => ("the node panicked", "report this bug with the log lines above"),
     };
     Failure::new(kind, format!("{message} ({folder})")).cause(error).hint(hint)
+}
+
+/// Replacing a member needs a quorum, which its failure may have cost. This adds the other way.
+pub(super) fn with_advice_without_quorum(
+    failure: Failure,
+    error: &NodeError,
+    longer_log: Option<&str>,
+    follows_etcd: bool,
+) -> Failure {
+    if !matches!(exit_kind(error), Kind::Removed) || matches!(error, NodeError::Removed) {
+        return failure;
+    }
+
+    let member = match longer_log {
+        Some(name) => format!("{name}, whose log is longer (or the member that {name} names),"),
+        None => "the member with the longest log,".to_owned(),
+    };
+    let step = if follows_etcd {
+        "and start it once with --force-new-cluster"
+    } else {
+        "run `althing snapshot save FILE --data FOLDER` there, and restore FILE on all members"
+    };
+    let hint = failure.hint.map(|hint| format!("{hint}. Without a quorum, stop {member} {step}"));
+    Failure { hint, ..failure }
 }
 
 /// Tells a supervisor whether a restart can help. It cannot if the member or its data is gone.

@@ -8,7 +8,6 @@ mod quota;
 mod replacement;
 mod systemd;
 
-use std::path::Path;
 use std::time::Duration;
 
 use althing_node::client::{Limits, TokenSettings};
@@ -21,6 +20,7 @@ pub(crate) use self::data_folder::{
     check_rights, reject_unimported_data, warn_about_foreign_owner,
 };
 pub(crate) use self::failure::node_failure;
+use self::failure::with_advice_without_quorum;
 pub(crate) use self::handover::{
     Handover, holds_etcd_data, is_imported_from, link_log_of_restore, new_restore,
 };
@@ -49,18 +49,22 @@ pub(crate) struct Launch {
 
 /// Runs the node until a shutdown signal or a fatal error.
 pub(crate) async fn serve(launch: Launch) -> Result<Outcome, Failure> {
-    let Launch { node: mut settings, options, addresses, is_quota_default } = launch;
+    let Launch { node: mut settings, mut options, addresses, is_quota_default } = launch;
     let mut stop = Signals::listen()?;
     let bind = |addresses, flag| bind_sockets(addresses, flag, options.follows_etcd);
     let (client, _client_files) = bind(&addresses.client, "--listen-client")?;
     let (peer, _) = bind(&addresses.peer, "--listen-peer")?;
     let (metrics, _metrics_files) = bind(&addresses.metrics, "--listen-metrics")?;
-    let quota_mark = quota::fit(&mut settings, is_quota_default);
+    quota::fit(&mut settings, &mut options, is_quota_default);
     let name = settings.name.clone();
     let data = settings.data.clone();
     settings.limits.connections =
         raise_file_limit_and_cap_connections(settings.limits.connections, 1);
     let readiness = Readiness::new(althing_node::has_data(&data));
+    let follows_etcd = options.follows_etcd;
+    let explain = |error: &NodeError, longer_log: Option<&str>| {
+        with_advice_without_quorum(node_failure(&data, error), error, longer_log, follows_etcd)
+    };
     let startup = Startup::new(settings, options).map_err(|error| node_failure(&data, &error))?;
     let is_monitored = !metrics.is_empty();
     if is_monitored {
@@ -81,9 +85,7 @@ pub(crate) async fn serve(launch: Launch) -> Result<Outcome, Failure> {
             return Ok(Outcome::Done);
         }
     };
-    let node = started.map_err(|error| node_failure(&data, &error))?;
-    // Without the mark, the next start warns.
-    let _ = quota_mark.map(std::fs::File::create);
+    let node = started.map_err(|error| explain(&error, None))?;
     let mut places: Vec<_> = addresses.client.iter().map(|it| it.place.to_string()).collect();
     if let Place::Tcp(_) = addresses.client[0].place {
         // The system chooses the port if it is zero.
@@ -92,13 +94,13 @@ pub(crate) async fn serve(launch: Launch) -> Result<Outcome, Failure> {
     let places = places.join(" and ");
     tracing::info!("{name} is serving clients at {places}, data in {}", data.display());
     readiness.notify_when_serving(node.handle().clone());
-    run_until_stopped(node, stop, &data, is_monitored).await
+    run_until_stopped(node, stop, explain, is_monitored).await
 }
 
 async fn run_until_stopped(
     mut node: Node,
     mut stop: Signals,
-    data: &Path,
+    explain: impl Fn(&NodeError, Option<&str>) -> Failure,
     is_monitored: bool,
 ) -> Result<Outcome, Failure> {
     tokio::select! {
@@ -107,7 +109,7 @@ async fn run_until_stopped(
                 // Stay up for one scrape, so that monitoring sees the failure before a restart.
                 let _ = timeout(LAST_SCRAPE_WAIT, stop.received()).await;
             }
-            ended.map_err(|error| node_failure(data, &error))?;
+            ended.map_err(|error| explain(&error, node.handle().member_with_longer_log()))?;
         }
         _ = stop.received() => tracing::info!("shutting down"),
     }

@@ -12,10 +12,12 @@ use std::time::SystemTime;
 use althing_etcd_file::Position;
 use althing_node::data_folder::{self, has_store, locate, nested};
 
-use super::{handover, quota};
+use super::handover;
 use crate::failure::{Failure, Kind};
 
 const LOCK_FILE: &str = "lock";
+/// Version 0.2.0 writes it.
+const QUOTA_MARK: &str = "quota-follows-memory";
 /// Names the folder for the old data, so that a resumed replacement does not scatter it.
 const TARGET_FILE: &str = "replaced";
 /// Tells whether etcd has run between the decision and a resumed replacement.
@@ -42,8 +44,7 @@ pub(crate) fn replace_data(
 /// Replaces the files beside `member` with copies within it.
 pub(crate) fn move_into_member(data: &Path) -> Result<(), Failure> {
     replace_data(data, |new| {
-        let mut names = data_folder::files(data);
-        names.extend(data.join(quota::FILE).exists().then(|| quota::FILE.to_owned()));
+        let names = data_folder::files(data);
         let copy = |name| {
             fs::copy(data.join(name), new.join(name))?;
             sync(&new.join(name))
@@ -127,7 +128,7 @@ fn swap(data: &Path) -> io::Result<PathBuf> {
     if nested(data).exists() {
         fs::rename(nested(data), &aside)?;
     }
-    let records = [handover::FILE, quota::FILE, LOCK_FILE].map(str::to_owned);
+    let records = [handover::FILE, QUOTA_MARK, LOCK_FILE].map(str::to_owned);
     for name in data_folder::files(data).iter().chain(&records).filter(|it| data.join(it).exists())
     {
         fs::rename(data.join(name), aside.join(name))?;

@@ -24,6 +24,11 @@ scenarios! {
     recovery a_copy_of_member_and_a_nameless_restore_start BOTH;
     recovery a_member_without_member_rejoins BOTH;
     recovery a_survivor_tells_its_state_and_forces_a_new_cluster BOTH;
+    recovery replaced_members_stop_and_stay_down ALTHING;
+    recovery a_forgotten_flag_splits_no_cluster ALTHING;
+    recovery one_restored_member_stops_no_majority ALTHING;
+    recovery members_that_are_restored_alone_leave_one_cluster ALTHING;
+    recovery an_old_copy_names_the_member_to_force ALTHING;
     recovery a_survivor_asks_for_a_login ALTHING;
     recovery members_that_are_restored_alike_do_not_start ALTHING;
     recovery an_interrupted_restore_is_finished ALTHING;
@@ -50,7 +55,7 @@ scenarios! {
     reports a_hash_outlasts_its_compaction_and_a_snapshot_has_a_version BOTH;
     reports a_full_store_can_be_disarmed BOTH;
     reports a_public_key_verifies_tokens_and_issues_none BOTH;
-    reports the_quota_of_a_new_cluster_follows_the_memory_limit ALTHING;
+    reports the_default_quota_follows_the_memory_limit ALTHING;
 }
 
 fn run(scenario: &str, servers: Servers) {

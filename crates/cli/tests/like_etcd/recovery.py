@@ -73,8 +73,7 @@ def a_survivor_tells_its_state_and_forces_a_new_cluster() -> None:
         (kept,) = re.findall("kept in (.*?);", first.log())
         sh(f"$SERVER snapshot save old.db --data {kept}")
         second.start()
-        second.logs('"error":"cluster ID mismatch"')
-        second.kill()
+        assert second.process.wait(PATIENCE_SECONDS) == 11
         sh("mv n2/member/althing/* n2")
     first.stop()
     started([first])
@@ -82,6 +81,82 @@ def a_survivor_tells_its_state_and_forces_a_new_cluster() -> None:
     first.ctl(f"member add n2 --peer-urls {second.peer}")
     second.cluster = [first, second]
     assert started([second], "--initial-cluster-state=existing")[0].value() == "kept"
+
+
+def replaced_members_stop_and_stay_down() -> None:
+    first, *old = members = started(planned(3))
+    for it in members:
+        it.logs("the cluster identity is")
+    for it in members:
+        it.kill()
+    started([first], "--force-new-cluster")[0].ctl("put key forced")
+
+    for _ in ["beside the new cluster", "while that is down"]:
+        for it in old:
+            it.start()
+        assert [it.process.wait(PATIENCE_SECONDS) for it in old] == [11, 11]
+        first.kill()
+
+    sh("rm n[23]/member/althing/removed")
+    assert started(old)[0].value() == ""
+
+
+def a_forgotten_flag_splits_no_cluster() -> None:
+    first, second, _ = started(planned(3))
+    first.stop()
+    second.ctl("put key kept")
+    first.start("--force-new-cluster")
+    assert first.process.wait(PATIENCE_SECONDS) == 2
+    assert started([first])[0].value() == "kept"
+
+
+def one_restored_member_stops_no_majority() -> None:
+    first, second, _ = started(planned(3))
+    first.ctl("snapshot save backup.db")
+    first.stop()
+    sh("mv n1/member/althing/* n1; rm -r n1/member")
+    sh(f"etcdutl snapshot restore backup.db --data-dir new {first.identity}; mv new/member n1")
+    first.start()
+    second.logs('"error":"cluster ID mismatch"')
+    second.ctl("put key later")
+    assert "has replaced" not in first.log()
+
+
+def members_that_are_restored_alone_leave_one_cluster() -> None:
+    members = started(planned(3))
+    members[0].ctl("snapshot save backup.db")
+    for it in members:
+        it.kill()
+        alone = Member(int(it.name[1])).identity
+        sh(f"rm -r {it.name}; etcdutl snapshot restore backup.db --data-dir {it.name} {alone}")
+
+    for it in members:
+        it.start()
+    for it in members:
+        until("it decides", lambda it=it: it.process.poll() or it.probe("/readyz") == "200")
+    running = [it for it in members if not it.process.poll()]
+    assert len(running) <= 1
+
+    serving = (running or started(members[:1]))[0]
+    other = next(it for it in members if it is not serving)
+    other.start()
+    assert other.process.wait(PATIENCE_SECONDS) == 1
+    assert f"another cluster serves at {serving.ip}" in other.log()
+
+
+def an_old_copy_names_the_member_to_force() -> None:
+    first, second = started(planned(2))
+    first.stop()
+    sh("cp -r n1 copy")
+    started([first])[0].ctl("put key later")
+    second.ctl("put key latest")
+    first.kill()
+    sh("rm -r n1; mv copy n1")
+    first.start()
+    assert first.process.wait(PATIENCE_SECONDS) == 11
+    assert re.search("stop n2, .* --force-new-cluster", first.log())
+    second.kill()
+    assert started([second], "--force-new-cluster")[0].value() == "latest"
 
 
 def a_survivor_asks_for_a_login() -> None:

@@ -110,13 +110,19 @@ def signed_token(revision: int) -> str:
     return f"{text}.{signature.rstrip('=')}"
 
 
-def the_quota_of_a_new_cluster_follows_the_memory_limit() -> None:
+def the_default_quota_follows_the_memory_limit() -> None:
     (old,) = started(planned(1), "--data-dir=old")
+    sh("head -c 1000000 /dev/zero >value")
+    for key in range(3):
+        old.ctl(f"put {key} <value")
     old.stop()
+
     sh("mount -t tmpfs none /sys/fs/cgroup; mkdir /sys/fs/cgroup/memory")
-    sh(f"cd /sys/fs/cgroup; echo {400 << 20} | tee memory.max memory/memory.limit_in_bytes")
-    for folder, quota in [("new", 100 << 20), ("new", 100 << 20), ("old", 2 << 30)]:
+    for folder, limit in [("new", 400 << 20), ("old", 400 << 20), ("old", 8 << 20)]:
+        sh(f"cd /sys/fs/cgroup; echo {limit} | tee memory.max memory/memory.limit_in_bytes")
         (one,) = started(planned(1), f"--data-dir={folder}")
-        assert one.status()["dbSizeQuota"] == quota
-        assert ("can kill this node" in one.log()) == (folder == "old")
+        is_raised = limit // 4 < 3_000_000
+        assert (one.status()["dbSizeQuota"] != limit // 4) == is_raised
+        assert ("can kill this node" in one.log()) == is_raised
+        one.ctl("put key value")
         one.stop()

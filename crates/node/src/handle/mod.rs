@@ -79,7 +79,7 @@ impl Handle {
         let keyspace = self.shared.keyspace();
         // Permissions come first, so that an unauthorized request cannot raise the alarm.
         let authorized = keyspace.authorize(principal, command)?;
-        let quota = self.shared.quota_bytes;
+        let quota = self.shared.quota_bytes.load(std::sync::atomic::Ordering::Relaxed);
         if keyspace.would_exceed_quota(command, quota) {
             self.shared.space_alarm.raise(command.quota_cost(), keyspace.size_bytes(), quota);
             return Err(RequestError::NoSpace);

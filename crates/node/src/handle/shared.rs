@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ pub struct NodeState {
     pub(crate) node: NodeId,
     name: String,
     consensus: Consensus,
-    pub(crate) quota_bytes: u64,
+    pub(crate) quota_bytes: AtomicU64,
     pub(crate) space_alarm: SpaceAlarm,
     pub(crate) compacted_hash: CompactedHash,
     /// The counters, gauges and histograms of this node.
@@ -87,6 +87,13 @@ pub(crate) struct Shared {
     state: NodeState,
     /// The authentication tokens that this node accepts.
     pub(crate) tokens: Tokens,
+}
+
+impl NodeState {
+    /// Returns the name of the member that has found this node's log to be rolled back.
+    pub fn member_with_longer_log(&self) -> Option<&str> {
+        self.replica.member_with_longer_log.get().map(String::as_str)
+    }
 }
 
 impl Deref for Shared {
@@ -118,7 +125,7 @@ impl Shared {
             node,
             name,
             consensus,
-            quota_bytes,
+            quota_bytes: quota_bytes.into(),
             space_alarm: SpaceAlarm::new(),
             compacted_hash: CompactedHash::default(),
             metrics: Metrics::default(),
@@ -230,7 +237,7 @@ impl NodeState {
             commit: self.replica.commit(),
             applied: self.replica.applied(),
             database_bytes,
-            quota_bytes: self.quota_bytes,
+            quota_bytes: self.quota_bytes.load(Ordering::Relaxed),
             storage_failed: self.storage_failed.get().cloned(),
             is_learner: !members.iter().any(|member| {
                 // A node that has not received a configuration yet does not vote either.

@@ -11,7 +11,8 @@ use althing_replication::runtime::listener_set::Socket;
 use althing_replication::runtime::members::address;
 use althing_replication::runtime::recovery::{RecoveredNode, recover_identity};
 use althing_replication::runtime::{
-    self, NodeIdentity, PlainText, Transport, ask_peers, is_awaited,
+    self, NodeIdentity, PlainText, Transport, ask_peers, find_serving_peer, is_awaited,
+    require_no_rival,
 };
 use althing_storage::{RealDisk, Store};
 use tokio::runtime::Runtime;
@@ -113,6 +114,18 @@ impl Startup {
         is_awaited(&self.settings.for_runtime(), &transport, earlier).await
     }
 
+    /// Returns the one of these peer addresses at which a cluster has a leader.
+    #[doc(hidden)]
+    #[compile_once]
+    pub async fn find_serving_peer(
+        &self,
+        addresses: &[String],
+        listens_without_tls: bool,
+    ) -> Option<String> {
+        let transport = self.transport(listens_without_tls);
+        find_serving_peer(&self.settings.for_runtime(), &transport, addresses).await
+    }
+
     fn recover(
         self,
         peer_sockets: Vec<Socket>,
@@ -131,9 +144,13 @@ impl Startup {
             }
         };
         let info = self.node_info(identity, is_plain);
-        let Self { settings, tls, life, .. } = self;
+        let Self { settings, tls, life, options } = self;
         let (recovered, keyspace) =
             RecoveredNode::recover::<KeyStore>(&for_runtime, disk, identity, &())?;
+        let listed = Vec::from_iter(options.peer_urls.iter().map(|url| address(url).to_owned()));
+        let node = (&recovered, identity);
+        block_on_thread(require_no_rival(&for_runtime, &transport, &peer_sockets, node, listed))??;
+
         let shared = Arc::new(
             Shared::new(info, stopped.clone(), keyspace)
                 .lacking_auth_if(enables_auth_later(&recovered)),

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::runtime::handle::{Handle, Shared};
+use crate::runtime::succession;
 
 /// The pause after a failed save.
 const SAVE_RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -61,6 +62,17 @@ impl IdentityTracker {
     /// See [`IdentityRecord::contradicts`].
     pub(crate) fn contradicts(&self, stored: Option<ClusterIdentity>) -> bool {
         self.record.borrow().contradicts(stored)
+    }
+
+    pub(crate) fn is_stored(&self) -> bool {
+        self.record.borrow().identity().is_some()
+    }
+
+    /// Blocks for a sync, because the node is about to stop.
+    pub(crate) fn record_removal(&self, by: NodeId) {
+        if let Err(error) = succession::record_removal(self.disk.path(), by) {
+            tracing::warn!("cannot record the removal, so do not start this node again: {error}");
+        }
     }
 
     /// Waits until the identity is on disk.

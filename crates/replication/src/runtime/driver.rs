@@ -324,7 +324,8 @@ impl<R: Replica, A: Application> Driver<R, A> {
             }
             Event::Hashed { index, to, hash } => self.on_hash_computed(index, to, hash),
             Event::ReportedRemoved { by } => self.schedule_stop_after_removal(now, Some(by)),
-            Event::ReportedRollback { held, last } => {
+            Event::ReportedRollback { by, held, last } => {
+                self.shared.member_with_longer_log.get_or_init(|| self.shared.member_name(by));
                 return Err(NodeError::LogRolledBack { held, last });
             }
         }

@@ -38,6 +38,7 @@ mod settings;
 mod slowness;
 mod snapshots;
 mod startup;
+pub mod succession;
 #[cfg(test)]
 mod tests;
 pub mod tls;
@@ -58,7 +59,7 @@ pub use proposals::Proposals;
 pub use proposed_command::ProposedCommand;
 pub use settings::{MemberAddress, Settings, SettingsError};
 pub use slowness::Slowness;
-pub use startup::{ask_peers, is_awaited};
+pub use startup::{ask_peers, find_serving_peer, is_awaited, require_no_rival};
 pub use wiring::{Runtime, Stopping};
 
 /// Returns a non-cryptographic random number for election timeouts, salts and IDs.

@@ -17,6 +17,7 @@ use crate::runtime::peer_positions::PeerPositionTracker;
 use crate::runtime::peers::NodeIdentity;
 use crate::runtime::restore::STAGING_FOLDER;
 use crate::runtime::settings::Settings;
+use crate::runtime::succession::{self, Predecessors};
 use crate::runtime::{NodeError, random};
 
 /// The state recovered from the data folder.
@@ -31,6 +32,9 @@ pub struct RecoveredNode {
     /// The stored log positions of the peers.
     pub(crate) peer_positions: Arc<PeerPositionTracker>,
     pub(crate) cluster_identity: Arc<IdentityTracker>,
+    pub(crate) predecessors: Predecessors,
+    /// Whether it is the only member of a cluster that has never served.
+    pub(crate) is_new_and_alone: bool,
 }
 
 /// A lease promise from an earlier run that is longer than the current one. It must stay on disk
@@ -104,6 +108,7 @@ impl RecoveredNode {
 
         // A restore leaves a snapshot without members.
         let has_log = !replica_state.entries.is_empty() || A::has_started_members(&state);
+        let is_new_and_alone = !has_log && replica_state.configuration.members().count() == 1;
         let cluster_identity = if opened.is_new {
             IdentityTracker::create(disk.clone(), has_log)
         } else {
@@ -132,6 +137,8 @@ impl RecoveredNode {
                 stale_promise,
                 peer_positions,
                 cluster_identity,
+                predecessors: Predecessors::load(&settings.data),
+                is_new_and_alone,
             },
             state,
         ))
@@ -202,6 +209,11 @@ pub fn recover_identity(
     }
 
     let Some(Identity { cluster, node, .. }) = found else { return Ok(None) };
+    if succession::is_removed(disk.path()) {
+        succession::log_removal("the data folder records that this node was removed");
+        return Err(NodeError::Removed);
+    }
+
     if settings.join.is_empty() {
         // Opening the store later verifies that the folder has this identity.
         let backup = Store::restored_from(disk).map_err(NodeError::Open)?;

@@ -59,7 +59,7 @@ impl<A: Application> Runtime<A> {
         stop: impl Future<Output = ()>,
     ) -> Result<Stopping, NodeError> {
         let Self { settings, sockets, transport, recovered, handle, requests, application } = self;
-        let RecoveredNode { opened, replica_state, stale_promise, .. } = recovered;
+        let RecoveredNode { opened, replica_state, stale_promise, predecessors, .. } = recovered;
         let RecoveredNode { committed, commit_mark, peer_positions, cluster_identity, .. } =
             recovered;
         let shared = Arc::clone(&handle.shared);
@@ -82,6 +82,7 @@ impl<A: Application> Runtime<A> {
             identity: NodeIdentity { cluster: shared.cluster, node: shared.node },
             configured_cluster_id: settings.cluster_id(),
             names: settings.names.clone(),
+            predecessors,
             transport,
             membership: shared.subscribe_membership(),
             own_addresses: settings.own_addresses(),

@@ -71,7 +71,7 @@ pub(crate) async fn run(flags: Vec<OsString>) -> Result<Outcome, Failure> {
 }
 
 async fn serve(values: &Values) -> Result<Outcome, Failure> {
-    recovery::prepare(values)?;
+    recovery::prepare(values).await?;
     recovery::make_room_for_replacement(values).await?;
     recovery::move_into_member(values)?;
     let mut server = convert::server(values, Purpose::Serve)?;

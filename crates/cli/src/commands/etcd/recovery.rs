@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use althing_etcd_file::Restored;
 use althing_node::backup::{Backup, restore};
-use althing_node::data_folder::{has_store, nested};
+use althing_node::data_folder::{Predecessors, has_store, locate, nested};
 use althing_node::{MemberAddress, Settings, Startup};
 
 use super::cluster;
@@ -19,7 +19,7 @@ use crate::server::{self, Launch};
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Makes the data folder hold what the operator has asked for.
-pub(super) fn prepare(values: &Values) -> Result<(), Failure> {
+pub(super) async fn prepare(values: &Values) -> Result<(), Failure> {
     let data = convert::data_folder(values);
     server::finish_replacement(&data)?;
     if let Some(log) = values.text("wal-dir") {
@@ -47,7 +47,28 @@ pub(super) fn prepare(values: &Values) -> Result<(), Failure> {
     if let Some(restored) = restored {
         adopt(values, node.clone(), &restored)?;
     }
-    if is_forced { force_new_cluster(node, is_renamed) } else { Ok(()) }
+    if !is_forced {
+        return Ok(());
+    }
+
+    require_no_leader(values, &data).await?;
+    force_new_cluster(node, is_renamed)
+}
+
+/// A flag that stays in the settings of one member would otherwise split a healthy cluster.
+async fn require_no_leader(values: &Values, data: &Path) -> Result<(), Failure> {
+    let former = Predecessors::of_stopped_node(&locate(data));
+    let Launch { node, options, addresses, .. } = convert::server(values, Purpose::Check)?.launch;
+    // The start itself reports that.
+    let Ok(startup) = Startup::new(node, options) else { return Ok(()) };
+
+    let is_plain = addresses.peer.iter().all(|it| it.is_plain);
+    let Some(peer) = startup.find_serving_peer(former.peers(), is_plain).await else {
+        return Ok(());
+    };
+    Err(Failure::usage(format!("the member at {peer} has a leader, so no new cluster is forced"))
+        .cause("both clusters would accept writes")
+        .hint("remove --force-new-cluster; to leave those members all the same, stop them first"))
 }
 
 /// Only the operator can decide this, because until then the node outlasts a removal of `member`.
@@ -164,12 +185,16 @@ fn force_new_cluster(node: Settings, is_renamed: bool) -> Result<(), Failure> {
 }
 
 fn install(node: Settings, backup: Backup) -> Result<(), Failure> {
+    let failed = |cause: &dyn std::fmt::Display| {
+        Failure::new(Kind::Other, "cannot write the data of the new cluster")
+            .cause(cause)
+            .hint("the earlier data is unchanged; free disk space, and start again")
+    };
+
+    let replaced = Predecessors::of_stopped_node(&locate(&node.data));
     server::replace_data(&node.data.clone(), |data| {
-        restore(&Settings { data, ..node }, backup, 0).map(drop).map_err(|error| {
-            Failure::new(Kind::Other, "cannot write the data of the new cluster")
-                .cause(error)
-                .hint("the earlier data is unchanged; free disk space, and start again")
-        })
+        restore(&Settings { data: data.clone(), ..node }, backup, 0).map_err(|it| failed(&it))?;
+        replaced.save(&data).map_err(|it| failed(&it))
     })
 }
 

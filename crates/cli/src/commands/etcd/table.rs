@@ -62,12 +62,15 @@ pub(super) const TABLE: &[Row] = &[
     mapped("initial-cluster", "Each member's first URL is used. Default: only this member"),
     mapped("initial-cluster-state", "`new`, or `existing` to join after `etcdctl member add`"),
     mapped("initial-cluster-token", "Default: `etcd-cluster`"),
-    mapped("force-new-cluster?", "Starts a cluster of only this member, from its whole log"),
+    mapped(
+        "force-new-cluster?",
+        "Starts a cluster of only this member, from its whole log, unless the others have a leader",
+    ),
     mapped("heartbeat-interval election-timeout", "Milliseconds. Defaults: 100 and 1000"),
     mapped(
         "quota-backend-bytes",
-        "Limits the store, which is held in memory. 0 is the default: 2 GiB, and for a new \
-         cluster at most a quarter of the container's memory. A negative number is no limit",
+        "Limits the store, which is held in memory. 0 is the default: 2 GiB, and \
+         at most a quarter of the container's memory. A negative number is no limit",
     ),
     mapped("max-request-bytes", "At most 15728640, which is 15 MiB. Default: 1572864"),
     mapped("max-txn-ops", "Default: 128"),

@@ -31,7 +31,7 @@ pub(crate) enum Event {
     ReportedRemoved { by: NodeId },
     /// A peer reports that this node once held the log up to `held`, but the local log ends at
     /// `last`.
-    ReportedRollback { held: Index, last: Index },
+    ReportedRollback { by: NodeId, held: Index, last: Index },
 }
 
 /// Reports a panic of its thread to the driver when dropped.

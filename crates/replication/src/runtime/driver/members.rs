@@ -15,6 +15,7 @@ use crate::runtime::members::{
     MemberChangeRejection, MemberChangeResponse,
 };
 use crate::runtime::random;
+use crate::runtime::succession::log_removal;
 
 /// A client that waits for a leadership transfer.
 #[derive(Debug)]
@@ -304,15 +305,9 @@ impl<R: Replica, A: Application> Driver<R, A> {
             return;
         }
 
-        // Start scripts wait for these words of etcd.
-        let error = "the member has been permanently removed from the cluster";
-        match reported_by {
-            Some(member) => tracing::warn!(
-                error,
-                "member {member} reports that this node was removed from the cluster"
-            ),
-            None => tracing::warn!(error, "this node was removed from the cluster"),
-        }
+        let reporter =
+            reported_by.map(|it| format!("member {it} reports that ")).unwrap_or_default();
+        log_removal(&format!("{reporter}this node was removed from the cluster"));
         self.stop_at = Some(now + self.removal_grace);
     }
 }

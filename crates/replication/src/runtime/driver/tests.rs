@@ -110,7 +110,8 @@ async fn driver() -> (Driver<LaggingReplica, Applier<Sum>>, Receiver<SnapshotJob
     let folder = tempfile::tempdir().expect("a temporary folder");
     let disk = althing_storage::RealDisk::open(folder.path()).expect("an empty folder");
     let context = PeerContext {
-        names: crate::runtime::Names::default(),
+        names: Default::default(),
+        predecessors: Default::default(),
         identity: NodeIdentity { cluster, node: shared.node },
         configured_cluster_id: cluster,
         transport: Arc::default(),

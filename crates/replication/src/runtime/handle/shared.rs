@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use althing_consensus::ProposalId;
@@ -69,6 +69,8 @@ pub struct ReplicaState {
     pub(crate) request_timeout: Duration,
     /// Set when a peer reports that this node's removal is committed.
     pub(crate) removed: SetOnce<()>,
+    /// The name of the peer that has reported a rollback of this node.
+    pub member_with_longer_log: OnceLock<String>,
     pub published: PublishedStatus,
     /// The next proposal ID. It starts at a random value, so that entries of an earlier run are not
     /// mistaken for proposals of this run.
@@ -87,6 +89,7 @@ impl ReplicaState {
             node,
             request_timeout,
             removed: SetOnce::new(),
+            member_with_longer_log: OnceLock::new(),
             published: PublishedStatus::default(),
             next_proposal_id: AtomicU64::new(random()),
             membership: watch::Sender::new(MembershipView {

@@ -73,11 +73,29 @@ impl BootstrapCheck {
             return Ok(Ok(()));
         }
 
-        let listeners = ListenerSet::new(sockets)?;
         let this = Arc::new(self);
+        Arc::clone(&this).respond_during(sockets, BootstrapResponse::Empty, this.poll_peers()).await
+    }
+
+    /// Responds as a cluster that serves, so that of two nodes that start alone at most one does.
+    pub(crate) async fn respond_as_serving<T>(
+        self,
+        sockets: Vec<Socket>,
+        work: impl Future<Output = T>,
+    ) -> std::io::Result<T> {
+        Arc::new(self).respond_during(sockets, BootstrapResponse::NeverStarted, work).await
+    }
+
+    async fn respond_during<T>(
+        self: Arc<Self>,
+        sockets: Vec<Socket>,
+        own: BootstrapResponse,
+        work: impl Future<Output = T>,
+    ) -> std::io::Result<T> {
+        let listeners = ListenerSet::new(sockets)?;
         Ok(tokio::select! {
-            result = this.poll_peers() => result,
-            never = Arc::clone(&this).serve_peers(listeners) => match never {},
+            result = work => result,
+            never = self.serve_peers(listeners, own) => match never {},
         })
     }
 
@@ -183,7 +201,11 @@ impl BootstrapCheck {
         (is_blank && count(&BootstrapResponse::Empty) + 1 >= majority).then_some(Ok(()))
     }
 
-    async fn serve_peers(self: Arc<Self>, mut listeners: ListenerSet) -> std::convert::Infallible {
+    async fn serve_peers(
+        self: Arc<Self>,
+        mut listeners: ListenerSet,
+        own: BootstrapResponse,
+    ) -> std::convert::Infallible {
         let permits = Arc::new(Semaphore::new(REQUESTS_MAX));
         let mut requests = JoinSet::new();
         loop {
@@ -196,8 +218,9 @@ impl BootstrapCheck {
             // At the limit, drop the connection. The peer retries.
             let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else { continue };
             let this = Arc::clone(&self);
+            let own = own.clone();
             requests.spawn_boxed(async move {
-                let served = timeout(REQUEST_TIMEOUT, this.serve_request(accepted)).await;
+                let served = timeout(REQUEST_TIMEOUT, this.serve_request(accepted, own)).await;
                 if let Ok(Err(error)) = served {
                     tracing::debug!("connection from {address}: {error}");
                 }
@@ -207,7 +230,11 @@ impl BootstrapCheck {
     }
 
     /// Responds to a bootstrap request. Other requests are dropped, and their senders retry.
-    async fn serve_request(&self, accepted: Accepted) -> Result<(), FrameError> {
+    async fn serve_request(
+        &self,
+        accepted: Accepted,
+        own: BootstrapResponse,
+    ) -> Result<(), FrameError> {
         let mut connection = self.transport.accept(accepted).await?;
         let BootstrapRequest { cluster, protocol, .. } = &self.request;
         let other = match Handshake::decode(connection.reader.next().await?)? {
@@ -224,7 +251,7 @@ impl BootstrapCheck {
         } else if other.protocol != *protocol {
             BootstrapResponse::OtherProtocol(protocol.clone())
         } else {
-            BootstrapResponse::Empty
+            own
         };
         connection.send(|payload| response.encode(payload)).await
     }

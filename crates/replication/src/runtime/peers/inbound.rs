@@ -31,6 +31,7 @@ use crate::runtime::members::{MemberInfo, MembershipView};
 use crate::runtime::peer_positions::PeerPositionTracker;
 use crate::runtime::probes::Probe;
 use crate::runtime::settings::bootstrap_id_of_name;
+use crate::runtime::succession::Predecessors;
 use crate::runtime::tls::Stream;
 
 /// Maximum time for a new connection to complete TLS and send its handshake.
@@ -63,6 +64,7 @@ pub(super) struct Acceptor<M> {
     pub(super) identity: NodeIdentity,
     pub(super) configured_cluster_id: ClusterId,
     pub(super) names: Names,
+    pub(super) predecessors: Predecessors,
     pub(super) transport: Arc<Transport>,
     pub(super) offers: Arc<OfferedConnections>,
     pub(super) membership: watch::Receiver<MembershipView>,
@@ -139,6 +141,17 @@ impl<M: Message> Acceptor<M> {
         };
 
         match Handshake::decode(&handshake)? {
+            Handshake::Hello(hello) if self.is_replaced(&hello) => {
+                let Hello { from, addresses, introduction, .. } = hello;
+                tracing::warn!(
+                    "told {from} at {addresses:?} that this cluster has replaced its own"
+                );
+                // A node believes only a peer that has its identity.
+                let verdict = HelloResponse::Removed;
+                connection
+                    .send(|payload| verdict.encode_with_introduction(introduction, payload))
+                    .await
+            }
             Handshake::Hello(hello) => self.serve_member(hello, connection, slot).await,
             Handshake::Offer { cluster, from } => {
                 if cluster == self.identity.cluster {
@@ -159,6 +172,14 @@ impl<M: Message> Acceptor<M> {
                 connection.send(|payload| refusal.encode(payload)).await
             }
         }
+    }
+
+    /// A cluster that has never had a leader replaces nobody. It can be one member that was restored
+    /// by mistake, beside a healthy majority.
+    fn is_replaced(&self, hello: &Hello) -> bool {
+        let theirs = (hello.cluster, hello.introduction.and_then(Introduction::identity));
+        self.predecessors.includes(theirs, self.identity.cluster)
+            && (self.handle.has_leader() || self.cluster_identity.is_stored())
     }
 
     async fn serve_member(

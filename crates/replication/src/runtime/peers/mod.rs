@@ -18,6 +18,7 @@ mod message;
 mod offers;
 mod outbound;
 mod resolver;
+mod rivals;
 mod transport;
 
 use std::collections::BTreeMap;
@@ -41,6 +42,7 @@ pub(crate) use joining::{JoinError, Joiner};
 pub(crate) use message::PeerMessage;
 use offers::OfferedConnections;
 use outbound::{DialTarget, PeerSender, SendQueue};
+pub(crate) use rivals::RivalSearch;
 pub use transport::{PlainText, Transport};
 
 use crate::runtime::Names;
@@ -52,6 +54,7 @@ use crate::runtime::listener_set::ListenerSet;
 use crate::runtime::members::{MemberChangeMessage, MemberInfo, MembershipView};
 use crate::runtime::peer_positions::PeerPositionTracker;
 use crate::runtime::probes::Probe;
+use crate::runtime::succession::Predecessors;
 
 /// The cluster and member ID of this node.
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +71,7 @@ pub(crate) struct PeerContext {
     /// was restored from a backup.
     pub(crate) configured_cluster_id: ClusterId,
     pub(crate) names: Names,
+    pub(crate) predecessors: Predecessors,
     pub(crate) transport: Arc<Transport>,
     pub(crate) membership: watch::Receiver<MembershipView>,
     /// The peer addresses of this node, as `host:port`.
@@ -121,6 +125,7 @@ impl Peers {
             identity: context.identity,
             configured_cluster_id: context.configured_cluster_id,
             names: context.names.clone(),
+            predecessors: context.predecessors.clone(),
             transport: context.transport.clone(),
             membership: context.membership.clone(),
             handle: context.handle.clone(),

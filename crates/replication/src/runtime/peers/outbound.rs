@@ -34,7 +34,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of a join request, which includes a linearizable read on the peer.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of a bootstrap request, which can include a linearizable read on the peer.
-const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(2);
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The capacity to which an idle send buffer shrinks, in bytes.
@@ -254,7 +254,7 @@ impl PeerSender {
         let verdict = match greeted.response {
             HelloResponse::Removed if is_believed => Some(Event::ReportedRemoved { by: self.peer }),
             HelloResponse::RolledBack { held } if is_believed || is_alone => {
-                Some(Event::ReportedRollback { held, last })
+                Some(Event::ReportedRollback { by: self.peer, held, last })
             }
             HelloResponse::OtherCluster(_) => None,
             HelloResponse::OtherProtocol(ref theirs)
@@ -270,6 +270,9 @@ impl PeerSender {
             _ => None,
         };
 
+        if matches!(verdict, Some(Event::ReportedRemoved { .. })) {
+            self.cluster_identity.record_removal(self.peer);
+        }
         // The driver may have stopped already.
         let _ = verdict.map(|event| self.events.send(event));
         Err(self.refusal_message(greeted.response))

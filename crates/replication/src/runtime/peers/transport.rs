@@ -121,6 +121,11 @@ impl Transport {
         Err(first_error.unwrap_or_default())
     }
 
+    pub(super) async fn has_open_port(&self, address: &str, limit: Duration) -> bool {
+        let Ok(candidates) = self.resolver.resolve(address).await else { return false };
+        with_timeout(limit, connect_to_any(&candidates)).await.is_ok()
+    }
+
     pub(super) async fn accept(&self, accepted: Accepted) -> io::Result<Connection> {
         let wants_tls = accepted.wants_tls().await?;
         let Accepted { stream, address, .. } = accepted;
