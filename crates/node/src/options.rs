@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use althing_replication::runtime::tls::AllowedNames;
+use althing_replication::runtime::tls::{AllowedNames, TlsFiles};
 
 /// Settings beside [`Settings`](crate::Settings), to which later versions can add.
 #[derive(Clone, Debug)]
@@ -18,6 +18,8 @@ pub struct Options {
     pub peer_urls: Vec<String>,
     /// Allows peer TLS without a CA, which encrypts and authenticates nobody. Default `false`.
     pub trusts_any_peer: bool,
+    /// The files with which this node dials its peers. Default: those of the settings.
+    pub peer_client_tls: Option<TlsFiles>,
     /// The peers that are admitted. Default: all.
     pub peer_names: AllowedNames,
     /// The clients that are admitted. Default: all.
@@ -36,6 +38,7 @@ impl Default for Options {
             follows_etcd: false,
             peer_urls: Vec::new(),
             trusts_any_peer: false,
+            peer_client_tls: None,
             peer_names: AllowedNames::All,
             client_names: AllowedNames::All,
             raised_quota_max: 0,

@@ -46,6 +46,7 @@ scenarios! {
     network a_waiting_node_answers_probes_in_both_families BOTH;
     network auto_tls_shares_a_port_with_plain_text BOTH;
     network peer_tls_needs_no_authority BOTH;
+    network peers_dial_with_a_second_certificate BOTH;
     network only_peers_with_an_allowed_name_join BOTH;
     network only_clients_with_an_allowed_name_connect BOTH;
     reports the_log_is_json_and_warns_of_slow_requests BOTH;

@@ -39,14 +39,15 @@ def set_hosts(*lines: str) -> None:
     Path("hosts").write_text("\n".join(["127.0.0.1 localhost", *lines, ""]))
 
 
-def certificate(name: str) -> str:
+def certificate(name: str, usage: str = "serverAuth,clientAuth") -> str:
     """Returns the flags for a peer certificate with this common name and host name."""
     new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
     hosts = f"DNS:{name},IP:127.0.0.1,IP:127.0.1.1,IP:127.0.1.2,IP:127.0.1.3"
     sh(f"[ -e ca.crt ] || {new} -keyout ca.key -out ca.crt -subj /CN=ca")
     sh(
         f"{new} -keyout {name}.key -out {name}.crt -subj /CN={name} -CA ca.crt -CAkey ca.key "
-        f"-addext basicConstraints=CA:FALSE -addext subjectAltName={hosts}"
+        f"-addext basicConstraints=CA:FALSE -addext subjectAltName={hosts} "
+        f"-addext extendedKeyUsage={usage}"
     )
     return f"--peer-cert-file={name}.crt --peer-key-file={name}.key --peer-trusted-ca-file=ca.crt"
 

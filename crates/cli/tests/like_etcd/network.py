@@ -102,6 +102,14 @@ def peer_tls_needs_no_authority() -> None:
     started(planned(1, "https"), f"{certificate('peer')} --peer-trusted-ca-file=")
 
 
+def peers_dial_with_a_second_certificate() -> None:
+    certificate("dialing", "clientAuth")
+    second = "--peer-client-cert-file=dialing.crt --peer-client-key-file=dialing.key"
+    members = started(planned(2, "https"), f"{certificate('peer', 'serverAuth')} {second}")
+    members[0].ctl("put key value")
+    assert members[1].value() == "value"
+
+
 def only_peers_with_an_allowed_name_join() -> None:
     for rule in ["cn", "hostname"]:
         *members, stranger = planned(3, "https")

@@ -181,7 +181,8 @@ impl Startup {
             true => PlainText::ForHttpUrls,
             false => PlainText::Never,
         };
-        let transport = Transport::new(self.tls.peer.clone(), plain_text);
+        let transport = Transport::new(self.tls.peer.clone(), plain_text)
+            .with_client_tls(self.tls.peer_client.clone());
         transport.learn_urls(self.options.peer_urls.clone());
         Arc::new(transport)
     }

@@ -50,6 +50,7 @@ pub fn tls_problems(settings: &Settings) -> Vec<String> {
 pub(crate) struct Tls {
     pub(crate) client: Option<Arc<ReloadingTls<ClientTls>>>,
     pub(crate) peer: Option<Arc<ReloadingTls<PeerTls>>>,
+    pub(crate) peer_client: Option<Arc<ReloadingTls<PeerTls>>>,
 }
 
 impl Tls {
@@ -61,13 +62,15 @@ impl Tls {
         if peer.as_ref().is_some_and(|it| it.authorities.is_none()) && !options.trusts_any_peer {
             return Err(TlsError::NoAuthorities);
         }
+
+        let open_for_peers =
+            |files| ReloadingTls::with_policy(files, policy, options.peer_names.clone());
         Ok(Self {
             client: client
                 .map(|files| ReloadingTls::with_policy(files, policy, options.client_names.clone()))
                 .transpose()?,
-            peer: peer
-                .map(|files| ReloadingTls::with_policy(files, policy, options.peer_names.clone()))
-                .transpose()?,
+            peer: peer.map(open_for_peers).transpose()?,
+            peer_client: options.peer_client_tls.clone().map(open_for_peers).transpose()?,
         })
     }
 
@@ -83,6 +86,9 @@ impl Tls {
             let shared = Arc::clone(shared);
             let report = move |end| shared.metrics.peer_certificate_expiry.set(end);
             tasks.spawn_boxed(Arc::clone(peer).reload_periodically(report));
+        }
+        if let Some(peer_client) = &self.peer_client {
+            tasks.spawn_boxed(Arc::clone(peer_client).reload_periodically(drop));
         }
         tasks
     }

@@ -35,8 +35,12 @@ fn certificate_problems(server: &Server) -> impl Iterator<Item = Failure> {
     node.peer_tls.take_if(|it| {
         server.generated.contains(it) || server.launch.addresses.peer.iter().all(|it| it.is_plain)
     });
-    let unverified = node.peer_tls.take_if(|it| it.authorities.is_none());
-    let unreadable = unverified.and_then(|it| it.check().err()).map(|it| it.to_string());
+
+    // With a second certificate, the first need not suit a client.
+    let second = server.launch.options.peer_client_tls.clone();
+    let unverified = node.peer_tls.take_if(|it| it.authorities.is_none() || second.is_some());
+    let unreadable = unverified.into_iter().chain(second).filter_map(|it| it.check().err());
+    let unreadable = unreadable.map(|it| it.to_string());
     althing_node::tls_problems(&node).into_iter().chain(unreadable).map(|problem| {
         Failure::new(Kind::Other, "cannot use a TLS certificate, key or CA")
             .cause(problem)

@@ -89,6 +89,11 @@ pub(super) const TABLE: &[Row] = &[
          and client authentication. Without one, they verify nothing",
     ),
     mapped(
+        "peer-client-cert-file peer-client-key-file",
+        "A second certificate for dialing. Set it on all members. Each then accepts every client \
+         certificate of the peers' CA",
+    ),
+    mapped(
         "auto-tls? peer-auto-tls? self-signed-cert-validity",
         "Self-signed certificates in `fixtures` of the data folder, which authenticate nobody. \
          Default validity: 1 year",
@@ -191,11 +196,6 @@ pub(super) const TABLE: &[Row] = &[
     ),
     refused("experimental-enable-v2v3", Harmless::Nothing, "There is no v2 API"),
     refused("proxy", Harmless::Value("off"), "There is no v2 proxy"),
-    refused(
-        "peer-client-cert-file peer-client-key-file",
-        Harmless::Nothing,
-        "A member presents --peer-cert-file in both directions",
-    ),
     refused("host-whitelist", Harmless::Value("*"), "The Host header is not checked"),
 ];
 

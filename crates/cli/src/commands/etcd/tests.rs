@@ -61,10 +61,7 @@ fn a_config_file_overrides_everything_else() {
     for (yaml, expected) in [
         ("name: [", "line"),
         ("ETCD_NAME=a", "`key: value`"),
-        (
-            "peer-transport-security: {client-key-file: a}",
-            "peer-transport-security.client-key-file",
-        ),
+        ("peer-transport-security: {client-key-file: a}", "--peer-client-cert-file and"),
     ] {
         std::fs::write(&file, yaml).expect("the file is writable");
         let failure = format!("{:?}", server("", &environment).expect_err(yaml));

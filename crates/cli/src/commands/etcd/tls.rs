@@ -45,7 +45,19 @@ pub(super) fn configure_peers(values: &Values, server: &mut Server) -> Result<()
         let is_usable = server.generated.contains(&files) || files.check().is_ok();
         server.launch.node.peer_tls = is_usable.then_some(files);
     }
+
+    let own = server.launch.node.peer_tls.clone();
+    server.launch.options.peer_client_tls = files_for_dialing(values, own)?;
     Ok(())
+}
+
+fn files_for_dialing(values: &Values, own: Option<TlsFiles>) -> Result<Option<TlsFiles>, Failure> {
+    let flags = ["peer-client-cert-file", "peer-client-key-file"];
+    match flags.map(|flag| values.text(flag).map(PathBuf::from)) {
+        [None, None] => Ok(None),
+        [Some(certificate), Some(key)] => Ok(own.map(|own| TlsFiles { certificate, key, ..own })),
+        _ => Err(Failure::usage(format!("--{} need each other", flags.join(" and --")))),
+    }
 }
 
 pub(super) fn policy(values: &Values) -> Result<TlsPolicy, Failure> {

@@ -34,6 +34,8 @@ const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 #[derive(Debug, Default)]
 pub struct Transport {
     tls: Option<Arc<ReloadingTls<PeerTls>>>,
+    /// For dialing, if members have a second certificate for that.
+    client_tls: Option<Arc<ReloadingTls<PeerTls>>>,
     plain_text: PlainText,
     /// The known peer URLs.
     urls: Mutex<BTreeSet<String>>,
@@ -61,6 +63,12 @@ pub(super) struct Connection {
 impl Transport {
     pub fn new(tls: Option<Arc<ReloadingTls<PeerTls>>>, plain_text: PlainText) -> Self {
         Self { tls, plain_text, ..Self::default() }
+    }
+
+    /// Dials with a second certificate, and accepts such ones, which only a client may use.
+    #[must_use]
+    pub fn with_client_tls(self, client_tls: Option<Arc<ReloadingTls<PeerTls>>>) -> Self {
+        Self { client_tls, ..self }
     }
 
     /// Replaces what it knows of the schemes of these URLs' addresses.
@@ -143,7 +151,8 @@ impl Transport {
             .and_then(|stream| tls.admit(stream.into()))
             .inspect_err(|error| log_failed_handshake("peer", Some(address), error))?;
 
-        if tls.has_authorities() && !certificate_allows_server_auth(&stream) {
+        let needs_server_use = tls.has_authorities() && self.client_tls.is_none();
+        if needs_server_use && !certificate_allows_server_auth(&stream) {
             tracing::warn!("rejected a peer that presented a client certificate");
             return Err(io::ErrorKind::PermissionDenied.into());
         }
@@ -152,7 +161,7 @@ impl Transport {
 
     /// Returns the ways to try, in order. `None` is plain TCP.
     fn tls_modes_to_try(&self, address: &str) -> Vec<Option<&ReloadingTls<PeerTls>>> {
-        let tls = self.tls.as_deref();
+        let tls = self.client_tls.as_deref().or(self.tls.as_deref());
         let has_scheme = |scheme| self.urls.lock().contains(&format!("{scheme}://{address}"));
         match self.plain_text {
             _ if tls.is_none() => vec![None],
