@@ -132,8 +132,10 @@ def members_that_are_restored_alone_leave_one_cluster() -> None:
 
     for it in members:
         it.start()
-    for it in members:
-        until("it decides", lambda it=it: it.process.poll() or it.probe("/readyz") == "200")
+    until(
+        "all decide",
+        lambda: all(it.process.poll() or it.probe("/readyz") == "200" for it in members),
+    )
     running = [it for it in members if not it.process.poll()]
     assert len(running) <= 1
 

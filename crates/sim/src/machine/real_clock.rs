@@ -12,15 +12,11 @@ thread_local! {
 
 /// Lets [`simulate`](crate::machine::simulate) find a machine that depends on the real clock. The
 /// last node of each seed then runs centuries later by that clock. Write it once in a test program,
-/// outside of any function. It works on 64-bit Linux with glibc, and on macOS.
+/// outside of any function. It needs a 64-bit system with glibc, and does nothing elsewhere.
 #[macro_export]
 macro_rules! move_real_clock {
     () => {
-        #[cfg(all(
-            target_pointer_width = "64",
-            any(target_env = "gnu", target_os = "macos"),
-            unix
-        ))]
+        #[cfg(all(unix, target_env = "gnu", target_pointer_width = "64"))]
         const _: () = {
             use ::std::ffi::{c_char, c_int, c_void};
 

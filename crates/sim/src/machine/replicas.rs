@@ -124,8 +124,8 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + PartialEq + Debug> Replica
             wake_at.and_then(|time| time.try_into().ok()).filter(|_| self.stamps.below(8) == 0);
 
         let longest = TIME_STEPS[self.stamps.below(TIME_STEPS.len() as u64) as usize];
-        self.time =
-            tick.unwrap_or(self.time.saturating_add(self.stamps.below(longest + 1))).max(self.time);
+        let later = self.time.saturating_add(self.stamps.below(longest + 1));
+        self.time = tick.unwrap_or(later).max(self.time);
         let stamp = Stamp { time: self.time, seed: self.stamps.next_u64(), version: 0 };
 
         let mut record = Vec::new();

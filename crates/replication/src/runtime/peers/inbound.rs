@@ -174,8 +174,8 @@ impl<M: Message> Acceptor<M> {
         }
     }
 
-    /// A cluster that has never had a leader replaces nobody. It can be one member that was restored
-    /// by mistake, beside a healthy majority.
+    /// A cluster that has never had a leader replaces nobody. It can be one member that was
+    /// restored by mistake, beside a healthy majority.
     fn is_replaced(&self, hello: &Hello) -> bool {
         let theirs = (hello.cluster, hello.introduction.and_then(Introduction::identity));
         self.predecessors.includes(theirs, self.identity.cluster)
