@@ -5,6 +5,8 @@ imagePullSecrets: []
 replicas: 3
 # Set this to a lower `replicas` to confirm that the other members are removed.
 shrinkTo: 0
+# An upgrade restarts no pod. One that you delete gets the new settings.
+holdPods: false
 
 resources:
   requests: { cpu: 100m, memory: 2Gi }

@@ -120,6 +120,8 @@ while true; do
         echo "rootPasswordSecret does not have the password of root. Change one to match the other."
         exit 1
     fi
-    echo "Waiting for a quorum to join. If most volumes are lost, restore a backup."
+    echo "Waiting for a quorum to join. If most volumes are lost, recover from a remaining pod, or" \
+        "restore a backup. If all are deleted, delete the ConfigMap ${ORIGIN_URL##*/} too, and" \
+        "install again."
     sleep 1
 done

@@ -5,4 +5,10 @@ ETCD_QUOTA_BACKEND_BYTES=$((QUOTA_BYTES ? QUOTA_BYTES : MEMORY_BYTES / 4))
 if [[ -e /tmp/peers ]]; then
     source /tmp/peers
 fi
+# An operator asks for this once, on the volume of the survivor.
+request=${ETCD_DATA_DIR%/*}/force-new-cluster
+if [[ -e $request ]]; then
+    rm "$request"
+    ETCD_FORCE_NEW_CLUSTER=true
+fi
 exec etcd

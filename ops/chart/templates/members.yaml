@@ -9,6 +9,11 @@ spec:
   serviceName: {{ .Release.Name }}-peers
   # After a full stop, no member becomes ready alone.
   podManagementPolicy: Parallel
+  {{- if .Values.holdPods }}
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
+  {{- else }}
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: 0 } }
+  {{- end }}
   selector:
     matchLabels: {{- include "althing.memberLabels" . | nindent 6 }}
   template:

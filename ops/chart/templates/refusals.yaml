@@ -28,6 +28,23 @@
     ", and then delete their claims") }}
 {{- end }}
 
+{{- /* A rollout ignores pods that are down already, and the disruption budget too. */}}
+{{- $down := list }}
+{{- $staying := min $replicas (dig "spec" "replicas" 0 $running | int) | int }}
+{{- range $ordinal := until $staying }}
+  {{- $name := print $.Release.Name "-" $ordinal }}
+  {{- $isReady := false }}
+  {{- range dig "status" "conditions" list (lookup "v1" "Pod" $.Release.Namespace $name) }}
+    {{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) }}
+  {{- end }}
+  {{- if not $isReady }}{{ $down = append $down $name }}{{ end }}
+{{- end }}
+{{- if and $down (lt (len $down) $staying) (not .Values.holdPods) }}
+  {{- fail (print
+    "a rollout would stop a further member while " (join ", " $down) " is not ready. Wait for "
+    "it, or upgrade with holdPods=true and delete that pod") }}
+{{- end }}
+
 {{- $origin := lookup "v1" "ConfigMap" .Release.Namespace (print .Release.Name "-origin") }}
 {{- if $origin.immutable }}
   {{- if ne $origin.data.fixed (include "althing.fixed" .) }}

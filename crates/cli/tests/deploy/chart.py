@@ -13,7 +13,7 @@ from typing import Any
 from urllib.request import Request, urlopen
 
 from kubernetes import CA, CORE, DOMAIN, Pod, Release, api, create, helm, start_api_server, trust
-from sandbox import CommandError, eventually, run, volume
+from sandbox import OPS, CommandError, eventually, run, volume
 
 PASSWORD = "a $ecret: 'word'"
 WAITING = "Waiting for a quorum"
@@ -55,6 +55,16 @@ def with_defaults() -> None:
     refuses(release, "needs a count", compaction={"mode": "revision"})
     refuses(release, "quotaBytes", env={"ETCD_QUOTA_BACKEND_BYTES": "1"})
 
+    print("an upgrade while a pod is down")
+    report_pods(release, ready=["db-1", "db-2"])
+    refuses(release, "db-0 is not ready", podAnnotations={"new": "one"})
+    release.upgrade(holdPods=True)
+    assert release.spec["updateStrategy"] == {"type": "OnDelete"}
+    report_pods(release, ready=["db-0"])
+    release.upgrade(holdPods=False)
+    assert release.spec["updateStrategy"]["type"] == "RollingUpdate"
+    api(f"{CORE}/pods", method="DELETE")
+
     print("larger volumes")
     api("apis/apps/v1/namespaces/shop/statefulsets/db", method="DELETE")
     release.upgrade(storage={"size": "16Gi"})
@@ -94,6 +104,14 @@ def with_defaults() -> None:
     release.pods[0].await_log(WAITING)
 
 
+def report_pods(release: Release, ready: list[str]) -> None:
+    for name in ready:
+        spec = next(it for it in release.pods.values() if it.name == name).spec
+        pod = api(f"{CORE}/pods", {"metadata": {"name": name}, "spec": spec})
+        pod["status"]["conditions"] = [{"type": "Ready", "status": "True"}]
+        api(f"{CORE}/pods/{name}/status", pod, method="PUT")
+
+
 def read_key(pod: Pod) -> str:
     """Asks the pod itself, because the Service could hide a second cluster."""
     command = ["env", "-u", "ETCDCTL_ENDPOINTS", "etcdctl", "get", "key", "-w", "fields"]
@@ -116,6 +134,8 @@ def with_all_options() -> None:
     print("backups")
     files = [back_up() for _ in range(3)]
     assert sorted(volume("backups").glob("*/*")) == [volume("backups") / it for it in files[1:]]
+
+    recover_from_one_pod(release, writer)
 
     print("a wrong password, with which a lower `keep` still makes room")
     create("secrets", "wrong", stringData={"password": "wrong"})
@@ -161,6 +181,22 @@ def change_members(release: Release, writer: "Writer") -> None:
     release.lose(3, 4)
     release.settle()
     writer.check(release)
+
+
+def recover_from_one_pod(release: Release, writer: "Writer") -> None:
+    print("one surviving pod")
+    release.lose(0, 2)
+    survivor = release.pods[1]
+    eventually("it has no quorum", lambda: not survivor.is_ready)
+    guide = (OPS.parent / "docs/guides/server/containers.md").read_text()
+    (save,) = re.findall("kubectl exec db-1 -- bash -c '(.*)'", guide)
+    assert "revision" in survivor.execute(survivor.main, ["bash", "-c", f"{save} 2>&1"]).lower()
+    survivor.execute(survivor.main, ["etcdutl", "snapshot", "status", "/tmp/db.db"])
+
+    survivor.execute(survivor.main, ["touch", "/var/lib/althing/force-new-cluster"])
+    release.stop(1)
+    release.settle()
+    writer.check_members(release)
 
 
 def restore(release: Release, writer: "Writer", file: str) -> None:
