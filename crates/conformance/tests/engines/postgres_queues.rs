@@ -227,20 +227,20 @@ async fn three_workers_relay_and_another_replaces_them() {
     althing.tasks("mail").create_outbox().await.expect("created");
     let relays = althing.group("public.althing_outbox/mail");
     let count_relays = async || relays.members().await.expect("listed").len();
-    let start_worker = async || {
+    let start_worker = async |workers: &mut tokio::task::JoinSet<()>| {
         let tasks = connect(&server.url()).await.tasks("mail");
-        tasks.relay_during(std::future::pending::<()>())
+        workers.spawn(tasks.relay_during(std::future::pending()));
     };
 
     let mut first = tokio::task::JoinSet::new();
     for _ in 0..3 {
-        first.spawn(start_worker().await);
+        start_worker(&mut first).await;
     }
     eventually("not all relay", async || count_relays().await == 3).await;
 
     let mut later = tokio::task::JoinSet::new();
     for _ in 0..2 {
-        later.spawn(start_worker().await);
+        start_worker(&mut later).await;
         sleep(Duration::from_millis(500)).await;
         assert_eq!(count_relays().await, 3);
     }

@@ -13,6 +13,7 @@ use althing_storage::{RealDisk, Store};
 use serde_json::{Value, json};
 
 use crate::runtime::Settings;
+use crate::runtime::initial_settings::has_data;
 use crate::runtime::members::MembershipView;
 use crate::runtime::recovery::{initial_configuration, open_stopped};
 
@@ -84,7 +85,7 @@ impl Predecessors {
 
 impl Predecessor {
     fn read(folder: &Path) -> Option<Self> {
-        let disk = folder.is_dir().then(|| RealDisk::open(folder))?.ok()?;
+        let disk = has_data(folder).then(|| RealDisk::open(folder))?.ok()?;
         let owner = Store::identity(&disk).ok()??;
         let stored = IdentityRecord::load(&disk).ok().flatten().and_then(|it| it.identity());
         drop(disk);
