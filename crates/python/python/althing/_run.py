@@ -258,7 +258,8 @@ class Run:
                     is_full = len(answers) == _RESULTS_MAX
                     while answers:
                         self._take(*answers.pop(0))
-                    if not is_full and len(self._futures) > _RESULTS_MAX:
+                    # A call that waits for a result would wait for each pause too.
+                    if not is_full and not self._blocked and len(self._futures) > _RESULTS_MAX:
                         time.sleep(_GATHERING_SECONDS)
             finally:
                 self.carrier.close()
