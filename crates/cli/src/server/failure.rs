@@ -42,9 +42,9 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
         ),
         NodeError::RestoredAlone => (
             "--initial-cluster lists several members, but the data folder has only this one",
-            "move Althing's files out of the folder on every member, and import or restore the \
-             same snapshot on each with all members in --initial-cluster. For a cluster of one, \
-             stop the others, and list only this member",
+            "if another cluster serves there, stop it, or wipe this member and add it there. \
+             Otherwise import or restore the same snapshot on each member, with all of them in \
+             --initial-cluster. For a cluster of one, list only this member",
         ),
         NodeError::Start(_) => {
             ("the node cannot start", "check the resource limits of this process")

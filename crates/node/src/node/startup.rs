@@ -145,10 +145,10 @@ impl Startup {
         };
         let info = self.node_info(identity, is_plain);
         let Self { settings, tls, life, options } = self;
-        let (recovered, keyspace) =
+        let (mut recovered, keyspace) =
             RecoveredNode::recover::<KeyStore>(&for_runtime, disk, identity, &())?;
         let listed = Vec::from_iter(options.peer_urls.iter().map(|url| address(url).to_owned()));
-        let node = (&recovered, identity);
+        let node = (&mut recovered, identity);
         block_on_thread(require_no_rival(&for_runtime, &transport, &peer_sockets, node, listed))??;
 
         let shared = Arc::new(

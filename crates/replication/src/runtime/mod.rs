@@ -34,6 +34,7 @@ mod proposed_command;
 mod reads;
 pub mod recovery;
 pub mod restore;
+mod rivalry;
 mod settings;
 mod slowness;
 mod snapshots;
@@ -57,9 +58,10 @@ pub use names::Names;
 pub use peers::{NodeIdentity, OtherProtocol, PlainText, Transport};
 pub use proposals::Proposals;
 pub use proposed_command::ProposedCommand;
+pub use rivalry::{find_serving_peer, require_no_rival};
 pub use settings::{MemberAddress, Settings, SettingsError};
 pub use slowness::Slowness;
-pub use startup::{ask_peers, find_serving_peer, is_awaited, require_no_rival};
+pub use startup::{ask_peers, is_awaited};
 pub use wiring::{Runtime, Stopping};
 
 /// Returns a non-cryptographic random number for election timeouts, salts and IDs.

@@ -35,6 +35,9 @@ pub struct RecoveredNode {
     pub(crate) predecessors: Predecessors,
     /// Whether it is the only member of a cluster that has never served.
     pub(crate) is_new_and_alone: bool,
+    pub(crate) is_alone: bool,
+    /// Where to look for another cluster while the node is alone.
+    pub(crate) former_peers: Vec<String>,
 }
 
 /// A lease promise from an earlier run that is longer than the current one. It must stay on disk
@@ -102,13 +105,13 @@ impl RecoveredNode {
         let replica_state =
             RecoveredState { promise, configuration, begin, entries, acceptances, no_vote_for };
 
-        if settings.expects_peers && is_restored_alone(settings, &disk, &replica_state)? {
+        let is_alone = has_one_member(&replica_state);
+        if settings.expects_peers && is_alone && is_restored_alone(settings, &disk)? {
             return Err(NodeError::RestoredAlone);
         }
 
         // A restore leaves a snapshot without members.
         let has_log = !replica_state.entries.is_empty() || A::has_started_members(&state);
-        let is_new_and_alone = !has_log && replica_state.configuration.members().count() == 1;
         let cluster_identity = if opened.is_new {
             IdentityTracker::create(disk.clone(), has_log)
         } else {
@@ -138,7 +141,9 @@ impl RecoveredNode {
                 peer_positions,
                 cluster_identity,
                 predecessors: Predecessors::load(&settings.data),
-                is_new_and_alone,
+                is_new_and_alone: is_alone && !has_log,
+                is_alone,
+                former_peers: Vec::new(),
             },
             state,
         ))
@@ -151,18 +156,17 @@ impl RecoveredNode {
 }
 
 /// Returns whether the node was restored as a cluster of one, and has no other member by now.
-fn is_restored_alone(
-    settings: &Settings,
-    disk: &RealDisk,
-    state: &RecoveredState,
-) -> Result<bool, NodeError> {
+fn is_restored_alone(settings: &Settings, disk: &RealDisk) -> Result<bool, NodeError> {
+    Ok(settings.members.len() == 1
+        && Store::restored_from(disk).map_err(NodeError::Open)?.is_some())
+}
+
+fn has_one_member(state: &RecoveredState) -> bool {
     let logged = state.entries.iter().rev().find_map(|entry| match &entry.payload {
         Payload::Configuration(configuration) => Some(&**configuration),
         _ => None,
     });
-    Ok(settings.members.len() == 1
-        && logged.unwrap_or(&state.configuration).members().count() == 1
-        && Store::restored_from(disk).map_err(NodeError::Open)?.is_some())
+    logged.unwrap_or(&state.configuration).members().count() == 1
 }
 
 /// Returns how long an earlier run may have promised a leader not to vote for another node. A

@@ -3,15 +3,13 @@
 use std::io;
 use std::sync::Arc;
 
-use althing_core::{ClusterId, NodeId};
+use althing_core::NodeId;
 
 use crate::runtime::NodeError;
 use crate::runtime::listener_set::Socket;
 use crate::runtime::peers::{
-    BootstrapCheck, BootstrapError, BootstrapRequest, JoinError, Joiner, NodeIdentity, RivalSearch,
-    Transport,
+    BootstrapCheck, BootstrapError, BootstrapRequest, JoinError, Joiner, NodeIdentity, Transport,
 };
-use crate::runtime::recovery::RecoveredNode;
 use crate::runtime::settings::{Settings, bootstrap_id_of_name};
 
 /// Joins or bootstraps the cluster. It waits until the peers allow or refuse that.
@@ -34,57 +32,6 @@ pub async fn is_awaited(
     earlier: Option<NodeId>,
 ) -> bool {
     joiner(settings, transport).can_join_anew(earlier).await
-}
-
-/// Returns the one of these addresses at which a cluster has a leader.
-pub async fn find_serving_peer(
-    settings: &Settings,
-    transport: &Transport,
-    addresses: &[String],
-) -> Option<String> {
-    rival_search(settings, transport, addresses, None).run().await
-}
-
-/// Fails if a new cluster of one would serve beside another, at one of the `listed` addresses or
-/// those of the cluster that it replaces.
-pub async fn require_no_rival(
-    settings: &Settings,
-    transport: &Arc<Transport>,
-    sockets: &[Socket],
-    (recovered, NodeIdentity { cluster, node }): (&RecoveredNode, NodeIdentity),
-    listed: impl IntoIterator<Item = String>,
-) -> Result<(), NodeError> {
-    let mut addresses = Vec::from_iter(listed);
-    addresses.extend_from_slice(recovered.predecessors.peers());
-    addresses.retain(|address| !settings.own_addresses().contains(address));
-    if !recovered.is_new_and_alone || addresses.is_empty() {
-        return Ok(());
-    }
-
-    let responder = BootstrapCheck {
-        request: BootstrapRequest { cluster, node, protocol: settings.named_protocol() },
-        name_id: node,
-        others: Vec::new(),
-        transport: Arc::clone(transport),
-    };
-    let sockets = sockets.iter().map(Socket::try_clone).collect::<io::Result<_>>()?;
-    let search = rival_search(settings, transport, &addresses, Some(cluster));
-    let Some(address) = responder.respond_as_serving(sockets, search.run()).await? else {
-        return Ok(());
-    };
-
-    tracing::error!("another cluster serves at {address}, or is about to");
-    Err(NodeError::RestoredAlone)
-}
-
-fn rival_search<'a>(
-    settings: &Settings,
-    transport: &'a Transport,
-    addresses: &'a [String],
-    own: Option<ClusterId>,
-) -> RivalSearch<'a> {
-    let protocol = settings.named_protocol();
-    RivalSearch { transport, addresses, protocol, own, election_timeout: settings.election_timeout }
 }
 
 /// Checks with the other initial members that this node may bootstrap the cluster.

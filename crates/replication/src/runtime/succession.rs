@@ -57,9 +57,6 @@ impl Predecessors {
 
     /// Call it before the new `folder` takes the place of the old.
     pub fn save(&self, folder: &Path) -> io::Result<()> {
-        if self.0.is_empty() {
-            return Ok(());
-        }
         let records = Value::from_iter(self.0.iter().map(Predecessor::encode));
         write_synced(folder, PREDECESSORS_FILE, &records.to_string())
     }
@@ -67,6 +64,10 @@ impl Predecessors {
     /// Returns the addresses of the other members of the latest one.
     pub fn peers(&self) -> &[String] {
         self.0.first().map_or(&[], |latest| &latest.peers)
+    }
+
+    pub(crate) fn clusters(&self) -> Vec<ClusterId> {
+        self.0.iter().map(|predecessor| predecessor.cluster).collect()
     }
 
     /// Returns whether a peer with this cluster ID and identity belongs to one of them. A second
@@ -124,6 +125,11 @@ fn latest_configuration(folder: &Path) -> Option<Configuration> {
         _ => None,
     });
     logged.or_else(|| opened.snapshots.configuration(opened.snapshot?).ok()?)
+}
+
+/// Returns whether a recovery has written `folder`, also one that found no data to replace.
+pub(crate) fn is_recovered(folder: &Path) -> bool {
+    folder.join(PREDECESSORS_FILE).exists()
 }
 
 /// Returns whether a peer has reported that the node in `folder` is removed.

@@ -21,6 +21,7 @@ use crate::runtime::handle::{Handle, Shared};
 use crate::runtime::listener_set::{ListenerSet, Socket};
 use crate::runtime::peers::{InboundEvent, NodeIdentity, PeerContext, Peers, Transport};
 use crate::runtime::recovery::{RecoveredNode, initial_configuration};
+use crate::runtime::rivalry::RivalWatch;
 use crate::runtime::settings::Settings;
 use crate::runtime::{NodeError, log_thread, random, snapshots};
 
@@ -78,6 +79,13 @@ impl<A: Application> Runtime<A> {
         let replica = replica.committed_through(committed);
         publish_recovered_state(&*shared, &replica, applied.index);
 
+        let rivals = RivalWatch {
+            transport: Arc::clone(&transport),
+            former_peers: recovered.former_peers,
+            own: shared.cluster,
+            replaced: predecessors.clusters(),
+            membership: shared.subscribe_membership(),
+        };
         let context = PeerContext {
             identity: NodeIdentity { cluster: shared.cluster, node: shared.node },
             configured_cluster_id: settings.cluster_id(),
@@ -122,6 +130,7 @@ impl<A: Application> Runtime<A> {
         let inboxes = Inboxes { events, received, requests };
         let outcome = tokio::select! {
             ended = driver.run(inboxes) => ended.map(|never| match never {}),
+            error = rivals.run(&settings) => Err(error),
             () = stop => Ok(()),
         };
         stopping.store(true, Ordering::Relaxed);

@@ -18,7 +18,7 @@ it is started under the name `etcd`, for example through a symbolic link.
 - A node with data takes its name and cluster from the data folder, and ignores `--initial-cluster`,
   `--initial-cluster-state` and `--initial-cluster-token`. It does not start if it was imported
   as a cluster of one and still is one, but `--initial-cluster` lists several members. If it was
-  restored that way, it does not start beside a listed member that serves.
+  restored that way, it stops beside a listed member that serves.
 - A data folder of etcd must be imported first. The error shows the command. One from
   `etcdutl snapshot restore` [starts as it is](../../guides/server/recovery.md).
 - Althing and etcd cannot be members of the same cluster.

@@ -1,4 +1,4 @@
-//! Finds a cluster that serves at the addresses of former peers, before a node goes on alone.
+//! Finds a cluster that serves at the addresses of former peers, while a node goes on alone.
 //!
 //! The question is a bootstrap request for a member that does not exist. Every version confirms
 //! that only with a quorum.
@@ -25,8 +25,8 @@ pub(crate) struct RivalSearch<'a> {
     pub(crate) transport: &'a Transport,
     pub(crate) addresses: &'a [String],
     pub(crate) protocol: String,
-    /// The cluster of this node, if it responds itself. It can be among the addresses.
-    pub(crate) own: Option<ClusterId>,
+    /// Clusters that are no rivals, such as that of this node, which can be among the addresses.
+    pub(crate) ignored: Vec<ClusterId>,
     pub(crate) election_timeout: Duration,
 }
 
@@ -43,11 +43,7 @@ impl RivalSearch<'_> {
     pub(crate) async fn run(&self) -> Option<String> {
         let start = Instant::now();
         loop {
-            let questions = self.addresses.iter().map(|it| timeout(QUESTION_TIMEOUT, self.ask(it)));
-            let answers = join_all(Vec::from_iter(questions)).await;
-            let peers = answers.into_iter().map(|answer| answer.unwrap_or(Peer::Absent));
-
-            let patience = match peers.zip(self.addresses).max()? {
+            let patience = match self.ask_all().await? {
                 (Peer::Serving, address) => return Some(address.clone()),
                 (Peer::Silent, _) => SILENCE_MAX,
                 (Peer::Leaderless, _) => ELECTION_TIMEOUTS * self.election_timeout,
@@ -60,6 +56,20 @@ impl RivalSearch<'_> {
         }
     }
 
+    /// Like [`Self::run`], but waits for no election.
+    pub(crate) async fn run_once(&self) -> Option<String> {
+        let (peer, address) = self.ask_all().await?;
+        (peer == Peer::Serving).then(|| address.clone())
+    }
+
+    /// Returns the peer that is closest to serving.
+    async fn ask_all(&self) -> Option<(Peer, &String)> {
+        let ask = |address| timeout(QUESTION_TIMEOUT, self.ask(address));
+        let answers = join_all(Vec::from_iter(self.addresses.iter().map(String::as_str).map(ask)));
+        let peers = answers.await.into_iter().map(|answer| answer.unwrap_or(Peer::Absent));
+        peers.zip(self.addresses).max()
+    }
+
     async fn ask(&self, address: &str) -> Peer {
         let node = const { NodeId::new(1).expect("not zero") };
         let protocol = self.protocol.clone();
@@ -69,7 +79,7 @@ impl RivalSearch<'_> {
         for _ in 0..3 {
             let start = Instant::now();
             match request_bootstrap(self.transport, address, request.clone()).await {
-                Ok(BootstrapResponse::OtherCluster(it)) if Some(it) == self.own => break,
+                Ok(BootstrapResponse::OtherCluster(it)) if self.ignored.contains(&it) => break,
                 Ok(BootstrapResponse::OtherCluster(cluster)) => request.cluster = cluster,
                 Ok(BootstrapResponse::OtherProtocol(protocol)) => request.protocol = protocol,
                 Ok(BootstrapResponse::NeverStarted) => return Peer::Serving,
