@@ -1,7 +1,7 @@
 //! Where a node's files are.
 //!
 //! They lie directly in the data folder, or in `member/althing` below it. etcd's scripts remove,
-//! copy and replace `member`, so a node that stands in for etcd keeps all its state there.
+//! copy and replace `member`, so the command keeps all state of a node there.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,8 @@ use althing_replication::runtime::initial_settings;
 use althing_replication::runtime::succession;
 #[doc(hidden)]
 pub use althing_replication::runtime::succession::Predecessors;
-use althing_storage::Store;
+use althing_storage::recognition::IdentityRecord;
+use althing_storage::{RealDisk, Store};
 
 /// Returns the place within `member`.
 pub fn nested(data: &Path) -> PathBuf {
@@ -35,4 +36,11 @@ pub fn files(folder: &Path) -> Vec<String> {
     let is_record =
         |name: &str| name == initial_settings::FILE || succession::FILES.contains(&name);
     names.filter(|it| Store::is_node_file(it) || is_record(it)).collect()
+}
+
+/// Returns whether the stopped node directly in `folder` has stored the identity of its cluster.
+#[doc(hidden)]
+pub fn has_cluster_identity(folder: &Path) -> bool {
+    let record = RealDisk::open(folder).and_then(|disk| IdentityRecord::load(&disk));
+    matches!(record, Ok(Some(record)) if record.identity().is_some())
 }

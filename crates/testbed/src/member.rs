@@ -39,6 +39,11 @@ impl Member {
         Self::numbered(count, folder).into_iter().map(rename).collect()
     }
 
+    /// Returns the folder in which a new node keeps its files.
+    pub fn files(&self) -> PathBuf {
+        self.data.join("member/althing")
+    }
+
     /// Returns the client address as `host:port`.
     pub fn endpoint(&self) -> String {
         format!("127.0.0.1:{}", self.client)

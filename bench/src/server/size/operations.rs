@@ -157,6 +157,6 @@ fn is_saving(folder: &Path) -> bool {
 }
 
 fn file_names(folder: &Path) -> impl Iterator<Item = String> {
-    let files = folder.read_dir().into_iter().flatten().flatten();
+    let files = folder.join("member/althing").read_dir().into_iter().flatten().flatten();
     files.map(|file| file.file_name().to_string_lossy().into_owned())
 }

@@ -10,8 +10,8 @@ use crate::lab_page;
 use crate::logging::with_logging;
 use crate::outcome::Outcome;
 use crate::server::{
-    Launch, ListenAddress, ListenAddresses, Place, bind_all, node_settings, reject_unimported_data,
-    serve,
+    Launch, ListenAddress, ListenAddresses, Place, bind_all, finish_replacement, node_settings,
+    reject_unimported_data, serve,
 };
 use crate::settings::Settings;
 
@@ -34,6 +34,7 @@ pub(crate) async fn run(settings: Settings) -> Result<Outcome, Failure> {
     let tokens = settings.tokens.load_settings()?;
     let root_password = settings.security.read_root_password()?;
     let node = althing_node::Settings { root_password, ..node_settings(settings, tokens) };
+    finish_replacement(&node.data)?;
     reject_unimported_data(&node)?;
     let audit = audit_log.as_deref().map(open_audit_log).transpose()?;
     let launch =

@@ -5,13 +5,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use althing_node::Settings;
-use althing_node::data_folder::{has_store, locate, nested};
+use althing_node::data_folder::{has_store, nested};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
-use super::handover::{holds_etcd_data, reject_outdated_import};
-use super::replacement::reject_unfinished_replacement;
+use super::beside_member::reject_outdated_import;
+use super::layout::holds_etcd_data;
+use super::replacement::{Reason, last_set_aside, reject_unfinished_replacement};
 use crate::failure::{Failure, Kind};
 use crate::output::shell_quote;
 use crate::output::warn;
@@ -61,6 +62,15 @@ pub(crate) fn reject_unimported_data(settings: &Settings) -> Result<(), Failure>
              {hint}"
         ),
     };
+    // Who undoes a restore on a node beside `member` brings back only etcd's files.
+    let hint = match last_set_aside(data, Reason::Restore) {
+        Some(aside) => format!(
+            "to undo the restore, replace `member` with the one in {}, which has the later \
+             writes. Otherwise, {hint}",
+            aside.display()
+        ),
+        None => hint,
+    };
     Err(Failure::new(Kind::Other, format!("{} holds etcd's data", data.display()))
         .cause("it has not been imported, so this node would start with an empty store")
         .hint(hint))
@@ -81,7 +91,12 @@ pub(super) const RIGHTS_HINT: &str =
 
 /// Returns the folder, its nearest parent that exists, or one of its files.
 pub(super) fn first_unwritable(data: &Path) -> Option<(PathBuf, Errno)> {
-    let data = Path::new(".").join(locate(data));
+    let within_member = (!has_store(data)).then(|| nested(data));
+    first_unwritable_in(data).or_else(|| first_unwritable_in(&within_member?))
+}
+
+fn first_unwritable_in(data: &Path) -> Option<(PathBuf, Errno)> {
+    let data = Path::new(".").join(data);
     let rights = Access::READ_OK | Access::WRITE_OK;
     let existing = data.ancestors().find(|it| it.exists()).unwrap_or(&data).to_owned();
     let entries = data.read_dir().into_iter().flatten().flatten();

@@ -1,8 +1,10 @@
 //! Runs a node in this process. The commands that start one or fill its data folder share this.
 
+mod beside_member;
 mod data_folder;
 mod failure;
 mod handover;
+mod layout;
 mod listen;
 mod quota;
 mod replacement;
@@ -16,19 +18,20 @@ use althing_os::process::raise_file_limit;
 use althing_process::signals::Signals;
 use tokio::time::timeout;
 
+pub(crate) use self::beside_member::{link_log_of_restore, new_restore};
 pub(crate) use self::data_folder::{
     check_rights, reject_unimported_data, warn_about_foreign_owner,
 };
 pub(crate) use self::failure::node_failure;
 use self::failure::with_advice_without_quorum;
-pub(crate) use self::handover::{
-    Handover, holds_etcd_data, is_imported_from, link_log_of_restore, new_restore,
+pub(crate) use self::handover::Handover;
+pub(crate) use self::layout::{
+    create_private_folder, holds_etcd_data, may_be_alone_by_mistake, move_into_member,
 };
 use self::listen::bind_sockets;
 pub(crate) use self::listen::{ListenAddress, ListenAddresses, Place, bind_all};
 pub(crate) use self::replacement::{
-    create_private_folder, finish_replacement, move_into_member, reject_unfinished_replacement,
-    replace_data,
+    Reason, finish_replacement, reject_unfinished_replacement, replace_data,
 };
 use self::systemd::Readiness;
 use crate::failure::{Failure, Kind};
@@ -55,6 +58,7 @@ pub(crate) async fn serve(launch: Launch) -> Result<Outcome, Failure> {
     let (client, _client_files) = bind(&addresses.client, "--listen-client")?;
     let (peer, _) = bind(&addresses.peer, "--listen-peer")?;
     let (metrics, _metrics_files) = bind(&addresses.metrics, "--listen-metrics")?;
+    layout::settle(&mut settings)?;
     quota::fit(&mut settings, &mut options, is_quota_default);
     let name = settings.name.clone();
     let data = settings.data.clone();

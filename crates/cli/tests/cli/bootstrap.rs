@@ -6,8 +6,8 @@ use std::path::Path;
 use crate::support::{self, Cluster, Server, code, prints, wait_until};
 
 /// Returns whether the data folder has been initialized.
-fn is_initialized(data: &Path) -> bool {
-    data.join("identity").exists()
+fn is_initialized(server: &Server) -> bool {
+    server.files().join("identity").exists()
 }
 
 fn lose_data(server: &Server) {
@@ -40,7 +40,7 @@ fn a_majority_bootstraps_and_the_last_member_may_start_later() {
     let mut cluster = Cluster::plan(3, &[]);
     cluster.servers[0].start();
     wait_for_log(&cluster.servers[0], "waiting to bootstrap the cluster");
-    assert!(!is_initialized(&cluster.servers[0].data), "one of three members must not bootstrap");
+    assert!(!is_initialized(&cluster.servers[0]), "one of three members must not bootstrap");
     cluster.servers[1].start();
     cluster.servers[0].wait_until_ready();
     cluster.servers[1].wait_until_ready();
@@ -62,7 +62,7 @@ fn a_member_that_lost_its_data_must_rejoin_as_a_new_member() {
     for part in ["lost its data", "has started before", "member delete", "member add", "--join"] {
         assert!(stderr.contains(part), "{part} is missing: {stderr}");
     }
-    assert!(!is_initialized(&cluster.servers[2].data));
+    assert!(!is_initialized(&cluster.servers[2]));
 
     prints(&cluster.endpoints(), &["member", "remove", "n3"]);
     let removed = cluster.servers[2].run_until_exit();
@@ -82,7 +82,7 @@ fn a_member_that_lost_a_part_of_its_data_exits_with_11() {
         prints(&cluster.endpoints(), &["kv", "put", "key", "value"]);
         let server = &mut cluster.servers[0];
         server.kill();
-        for file in std::fs::read_dir(&server.data).expect("it exists").flatten() {
+        for file in std::fs::read_dir(server.files()).expect("it exists").flatten() {
             if file.file_name().to_string_lossy().starts_with(lost) {
                 std::fs::remove_file(file.path()).expect("the test owns it");
             }
@@ -119,7 +119,7 @@ fn members_that_lost_their_data_are_recognized_under_other_settings() {
         for (mut node, server) in nodes.into_iter().zip(&cluster.servers[1..]) {
             let mut status = None;
             wait_until("it exits", || {
-                assert!(!is_initialized(&server.data), "{}", node.log());
+                assert!(!is_initialized(server), "{}", node.log());
                 status = node.process_mut().try_wait().expect("a child");
                 status.is_some()
             });
@@ -140,7 +140,7 @@ fn an_empty_majority_waits_while_a_listed_peer_has_data_of_another_cluster() {
         wait_for_log(server, "cluster ID mismatch");
     }
     std::thread::sleep(std::time::Duration::from_secs(1));
-    assert!(!cluster.servers[1..].iter().any(|server| is_initialized(&server.data)));
+    assert!(!cluster.servers[1..].iter().any(is_initialized));
     cluster.servers[0].kill();
     cluster.servers[1..].iter().for_each(Server::wait_until_ready);
 }
@@ -154,13 +154,13 @@ fn an_empty_member_waits_until_its_peers_know_whether_it_is_new() {
     }
     lose_data(&cluster.servers[2]);
     // With its commit mark, the other node would know the answer alone.
-    std::fs::remove_file(cluster.servers[1].data.join("committed")).expect("it exists");
+    std::fs::remove_file(cluster.servers[1].files().join("committed")).expect("it exists");
     // With this member's vote, the other node could lead although it may lack entries that the
     // third one has.
     cluster.servers[1].start();
     cluster.servers[2].start();
     wait_for_log(&cluster.servers[2], "cannot confirm yet that this member is new");
-    assert!(!is_initialized(&cluster.servers[2].data));
+    assert!(!is_initialized(&cluster.servers[2]));
     cluster.servers[0].start();
     cluster.servers[0].wait_until_ready();
     cluster.servers[1].wait_until_ready();
@@ -174,8 +174,8 @@ fn a_member_with_a_rolled_back_data_folder_is_rejected() {
     let mut cluster = Cluster::start(3, &[]);
     prints(&cluster.endpoints(), &["kv", "put", "key", "old"]);
     cluster.servers[2].kill();
-    let folder = cluster.servers[2].data.clone();
-    let backup = folder.with_extension("backup");
+    let folder = cluster.servers[2].files();
+    let backup = cluster.servers[2].data.with_extension("backup");
     copy(&folder, &backup);
     cluster.servers[2].start();
     cluster.servers[2].wait_until_ready();
@@ -254,7 +254,7 @@ fn later_members_detect_that_the_sole_initial_member_lost_its_data() {
     // The peers can detect the loss only after they have saved its log position.
     let later = &cluster.servers[1..];
     wait_until("the peers have saved its log position", || {
-        later.iter().all(|server| server.data.join("holdings").exists())
+        later.iter().all(|server| server.files().join("holdings").exists())
     });
     let initial_member = &mut cluster.servers[0];
     initial_member.kill();

@@ -81,7 +81,7 @@ async fn a_lagging_follower_catches_up_from_a_snapshot() {
 
 /// Returns the name of the node's newest snapshot file.
 fn newest_snapshot(server: &Server) -> Option<String> {
-    let files = server.data.read_dir().expect("the data folder exists").flatten();
+    let files = server.files().read_dir().expect("the data folder exists").flatten();
     let names = files.map(|file| file.file_name().to_string_lossy().into_owned());
     names.filter(|name| name.starts_with("snapshot-")).max()
 }

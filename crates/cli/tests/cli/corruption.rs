@@ -37,7 +37,7 @@ fn a_divergent_member_raises_an_alarm_that_stops_writes() {
     // files.
     let deviant = &cluster.servers[1];
     let identity_files = ["identity", "origin"].map(|name| {
-        let file = deviant.data.join(name);
+        let file = deviant.files().join(name);
         let content = fs::read(&file).expect("it was restored");
         (file, content)
     });

@@ -225,8 +225,7 @@ fn etcds_folder_is_refused_until_althings_data_is_beside_it() {
     let source = &members[0];
     let target = &members[1];
     let data = target.data.display();
-    let etcds_data = || fs::create_dir_all(target.data.join("member/wal")).expect("a folder");
-    etcds_data();
+    fs::create_dir_all(target.data.join("member/wal")).expect("a folder");
     let serve = format!("serve --name a --data {data} --listen-client 127.0.0.1:0");
     let serve = format!("{serve} --listen-peer 127.0.0.1:{}", target.peer);
     for refused in [run(althing(), &serve), run(althing_etcd(target, "--name a"), "")] {
@@ -251,7 +250,6 @@ fn etcds_folder_is_refused_until_althings_data_is_beside_it() {
     at(source, &format!("snapshot save {backup}"));
     fs::remove_dir_all(&target.data).expect("the test owns it");
     at(source, &format!("snapshot restore {backup} --data {data} --cluster-token other"));
-    etcds_data();
     let stale = "--name a --initial-cluster-state existing --initial-cluster b=http://127.0.0.1:1";
     let _target = start(folder, althing_etcd(target, stale));
     assert!(at(target, "kv get key").contains("kept"));

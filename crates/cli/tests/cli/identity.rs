@@ -76,7 +76,9 @@ fn a_twin_of_a_released_version_is_not_harmed() {
     let mut staging = Cluster::start(3, &[]);
     fill(&production, "production", 1);
     fill(&staging, "staging", 10);
-    wait_until("it saves the log positions", || staging.servers[2].data.join("holdings").exists());
+    wait_until("it saves the log positions", || {
+        staging.servers[2].files().join("holdings").exists()
+    });
     take_address(&mut staging, &mut production);
     assert_serves(&production.servers[..2], "production");
     assert_serves(&staging.servers, "staging");
@@ -151,7 +153,8 @@ fn a_member_with_a_damaged_record_finds_the_identity_in_its_log() {
     common_identity(&cluster);
     fill(&cluster, "value", 3);
     cluster.servers[2].kill();
-    std::fs::write(cluster.servers[2].data.join("cluster"), "damaged").expect("the test owns it");
+    std::fs::write(cluster.servers[2].files().join("cluster"), "damaged")
+        .expect("the test owns it");
     cluster.servers[2].start();
     assert_serves(&cluster.servers, "value");
     common_identity(&cluster);

@@ -131,7 +131,8 @@ fn a_data_folder_is_imported_only_if_it_holds_every_write() {
     cluster.servers[0].start();
     cluster.servers[0].wait_until_ready();
     assert_eq!(tools.etcdctl(&cluster.endpoints(), &["get", "key", "--rev=2"]), "key\nfirst\n");
-    assert!(fs::read(&database).expect("readable") == current, "etcd's files are unchanged");
+    let kept = set_aside(&member).join("member/snap/db");
+    assert!(fs::read(kept).expect("readable") == current, "etcd's files are unchanged");
 }
 
 /// A crash leaves the log with an older database. Each change is the only one that it lacks.
@@ -382,7 +383,7 @@ fn a_follower_logs_in_again_when_its_watch_reconnects() {
 
 #[test]
 #[ignore = "needs etcd, etcd-3.5, etcd-3.7, etcdctl"]
-fn a_second_switch_serves_etcds_later_writes_or_stops() {
+fn a_released_import_serves_etcds_later_writes_or_stops() {
     for tools in Tools::of_each_version() {
         let mut cluster = Cluster::plan(1, &[]);
         let folder = cluster.servers[0].data.parent().expect("it has a parent").to_owned();
@@ -407,6 +408,7 @@ fn a_second_switch_serves_etcds_later_writes_or_stops() {
             cluster.servers[0].kill();
         };
         succeeds(&mut import(&file, &cluster, 0));
+        lay_out_as_released(&member);
         go_back(&["get key"]);
         serves(&mut cluster, "first");
 
@@ -424,6 +426,7 @@ fn a_second_switch_serves_etcds_later_writes_or_stops() {
         }
         is_refused(&mut import(&file, &cluster, 0), "older than etcd's data");
         succeeds(&mut import(&data, &cluster, 0));
+        lay_out_as_released(&member);
         serves(&mut cluster, "second");
 
         // Earlier versions kept no record.
@@ -435,7 +438,7 @@ fn a_second_switch_serves_etcds_later_writes_or_stops() {
 
 #[test]
 #[ignore = "needs etcd, etcd-3.5, etcd-3.7, etcdctl"]
-fn a_restored_member_folder_is_adopted_or_stops_the_start() {
+fn only_althing_etcd_adopts_a_restored_member_folder() {
     for tools in Tools::of_each_version() {
         let mut native = Cluster::start(1, &[]);
         let file = native.servers[0].data.with_extension("db").display().to_string();
@@ -452,21 +455,16 @@ fn a_restored_member_folder_is_adopted_or_stops_the_start() {
         let mut in_place = Cluster::plan(1, &[]);
         restore_member(&in_place.servers[0].data);
         succeeds(&mut import(&file, &in_place, 0));
+        lay_out_as_released(&in_place.servers[0]);
         in_place.start_all();
-        // The last cannot be told from a copy of its own folder.
-        for (cluster, adopts) in
-            [(&mut native, true), (&mut import_and_start(&file, 1), true), (&mut in_place, false)]
-        {
+        // Only the mark tells the last restore from the one that was imported.
+        for cluster in [&mut native, &mut import_and_start(&file, 1), &mut in_place] {
             tools.script(&cluster.endpoints(), &["put key 2"]);
             cluster.servers[0].kill();
             let server = &cluster.servers[0];
             restore_member(&server.data);
             let command = althing_as_etcd(server, &cluster.servers);
-            assert_eq!(server.run_until_exit().status.code(), Some(11));
-            if !adopts {
-                refuses_to_start(server, command, 11, "was not imported");
-                continue;
-            }
+            assert!(!server.run_until_exit().status.success());
             let mut node = server.node(command);
             node.start();
             server.wait_until_ready();
@@ -549,7 +547,7 @@ fn an_imported_member_that_lost_its_data_exits_with_11() {
     cluster.servers[0].kill();
     let server = &cluster.servers[0];
     for (name, code) in [("origin", 11), ("initial-settings.json", 1)] {
-        let path = server.data.join(name);
+        let path = server.files().join(name);
         let aside = folder.path().join(name);
         fs::rename(&path, &aside).expect("it exists");
         refuses_to_start(server, althing_as_etcd(server, &cluster.servers), code, name);
@@ -587,10 +585,11 @@ fn a_source_is_imported_beside_etcds_data_only_if_it_holds_every_change() {
             let etcd = tools.etcd.display();
             assert_eq!(output.status.success(), is_whole, "{case} on {etcd}: {output:?}");
             assert!(is_whole || stderr(&output).contains("move `member` out"), "{output:?}");
-            for entry in fs::read_dir(&member.data).expect("it exists").flatten() {
-                if entry.file_name() != "member" {
-                    fs::remove_file(entry.path()).expect("Althing has only files there");
-                }
+            if is_whole {
+                let aside = set_aside(&member);
+                fs::remove_dir_all(member.data.join("member")).expect("the test owns it");
+                fs::rename(aside.join("member"), member.data.join("member")).expect("it exists");
+                fs::remove_dir(aside).expect("it is empty");
             }
         };
         for source in
@@ -625,6 +624,17 @@ fn a_source_is_imported_beside_etcds_data_only_if_it_holds_every_change() {
             fs::write(&database, current).expect("writable");
         }
     }
+}
+
+/// Returns the folder to which the only import has moved etcd's files.
+fn set_aside(member: &Member) -> PathBuf {
+    let mut entries = member.data.join("set-aside").read_dir().expect("it exists").flatten();
+    entries.next().expect("it has a folder").path()
+}
+
+fn lay_out_as_released(member: &Member) {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/lay_out.sh");
+    succeeds(Command::new(script).arg(&member.data));
 }
 
 /// Writes every key three times, with leases, deletes, a compaction, users and roles.

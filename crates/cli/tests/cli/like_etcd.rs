@@ -35,9 +35,14 @@ scenarios! {
     recovery a_restore_with_a_log_folder_starts BOTH;
     recovery a_forced_member_takes_its_new_name BOTH;
     recovery a_switched_cluster_moves_into_member ALTHING;
+    recovery an_upgraded_node_moves_unless_a_released_step_could_delete_it ALTHING;
+    recovery a_switched_node_without_member_starts_no_empty_cluster ALTHING;
+    recovery an_undone_restore_names_the_later_writes ALTHING;
+    recovery a_lone_node_stops_for_a_rival_that_comes_later ALTHING;
     recovery an_interrupted_move_hides_no_later_write_of_etcd ALTHING;
     recovery no_hint_removes_the_nodes_own_data ALTHING;
     recovery a_refused_move_leaves_the_node_whole ALTHING;
+    operators a_few_days ALTHING;
     network peers_meet_again_after_their_names_are_gone ALTHING;
     network peers_meet_while_each_look_up_is_slow BOTH;
     network a_dead_address_and_a_missing_name_stop_nobody ALTHING;
@@ -57,6 +62,12 @@ scenarios! {
     reports a_full_store_can_be_disarmed BOTH;
     reports a_public_key_verifies_tokens_and_issues_none BOTH;
     reports the_default_quota_follows_the_memory_limit ALTHING;
+}
+
+#[test]
+#[ignore = "needs curl, etcd-3.7, ip, namespaces, soak"]
+fn many_days() {
+    run("operators.many_days", ALTHING);
 }
 
 fn run(scenario: &str, servers: Servers) {

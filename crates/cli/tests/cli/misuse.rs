@@ -195,7 +195,7 @@ fn log_corruption_stops_the_node_and_names_the_offset() {
         assert_eq!(http(server.client, "POST", "/v3/kv/put", &body).map(|a| a.0), Some(200));
     }
     server.kill();
-    let segment = std::fs::read_dir(&server.data)
+    let segment = std::fs::read_dir(server.files())
         .expect("the data folder")
         .filter_map(Result::ok)
         .map(|entry| entry.path())

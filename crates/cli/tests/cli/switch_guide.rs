@@ -45,17 +45,15 @@ fn a_cluster_switches_goes_back_and_switches_again() {
     site.start(&althing);
     site.assert_value("second");
 
-    // Althing has received no write, so etcd starts on its unchanged folder.
-    site.stop();
-    site.start(etcd);
-    site.run(1, "etcdctl put key third");
+    // Althing has received no write, so etcd can go on with its own files.
     site.stop();
     for machine in 1..=3 {
-        let outdated = site.as_service(machine, &althing).output().expect("it starts");
-        assert_eq!(outdated.status.code(), Some(11), "{}", stderr(&outdated));
-        site.run(machine, &format!("{} -delete", written("find /var/lib")));
+        let reverted = site.as_service(machine, etcd).output().expect("it starts");
+        assert!(!reverted.status.success(), "{}", stderr(&reverted));
+        site.run(machine, &written("cd /var/lib/etcd/default"));
     }
     site.start(etcd);
+    site.run(1, "etcdctl put key third");
     site.switch();
     site.start(&althing);
     site.assert_value("third");

@@ -84,6 +84,9 @@ class Member:
             words = ["etcd", *shlex.split(flags)]
             self.process = subprocess.Popen(words, executable=server, stderr=log)
 
+    def lay_out_as_released(self) -> None:
+        sh(f"{Path(__file__).parents[1]}/released/lay_out.sh {self.name}")
+
     def stop(self) -> None:
         self.process.terminate()
         self.process.wait(PATIENCE_SECONDS)

@@ -70,8 +70,7 @@ def a_survivor_tells_its_state_and_forces_a_new_cluster() -> None:
     started([first], "--force-new-cluster")
     assert len(first.ctl("member list").splitlines()) == 1
     if IS_ALTHING:
-        (kept,) = re.findall("kept in (.*?);", first.log())
-        sh(f"$SERVER snapshot save old.db --data {kept}")
+        assert sh("ls n1") == "member", "etcdutl restores only into an empty folder"
         second.start()
         assert second.process.wait(PATIENCE_SECONDS) == 11
         sh("mv n2/member/althing/* n2")
@@ -188,14 +187,15 @@ def members_that_are_restored_alike_do_not_start() -> None:
 
 def an_interrupted_restore_is_finished() -> None:
     one = stopped_with_backup()
-    sh("mv n1/member/althing/* n1; rm -r n1/member; cp backup.db n1")
     started([one])[0].ctl("put key later")
     one.stop()
+    one.lay_out_as_released()
+    sh("cp backup.db n1")
     sh("etcdutl snapshot restore backup.db --data-dir new; mv new/member n1")
-    Path("n1/member/althing.new").touch()
+    sh("touch n1/member/althing.new; mount --bind n1/backup.db n1/member/althing.new")
     one.start()
     assert one.process.wait(PATIENCE_SECONDS) == 1
-    sh("rm n1/member/althing.new")
+    sh("umount n1/member/althing.new")
     # A mount point cannot be moved.
     sh("mount --bind n1/identity n1/identity")
     one.start()
@@ -203,8 +203,8 @@ def an_interrupted_restore_is_finished() -> None:
     sh("umount n1/identity")
     assert started([one])[0].value() == "saved"
     one.stop()
-    assert sorted(it.name for it in Path("n1").iterdir()) == ["backup.db", "member"]
-    (kept,) = Path("n1/member/set-aside").iterdir()
+    assert sorted(it.name for it in Path("n1").iterdir()) == ["backup.db", "member", "set-aside"]
+    (kept,) = Path("n1/set-aside").iterdir()
     assert started([one], f"--data-dir={kept}")[0].value() == "later"
 
 
@@ -236,14 +236,15 @@ def a_switched_cluster_moves_into_member() -> None:
     for it in members:
         it.stop()
         sh(f"$SERVER import backup.db --data {it.name} --name {it.name} --initial-cluster {listed}")
+        it.lay_out_as_released()
     started(members)[0].logs("--move-into-member")
     before = members[0].ctl("member list")
     for it in members:
         it.ctl(f"put key {it.name}")
         it.kill()
         assert started([it], "--move-into-member")[0].value() == it.name
-        assert sh(f"ls {it.name}") == "member"
-        sh(f"etcdutl snapshot status {it.name}/member/set-aside/*/etcd/member/snap/db")
+        assert sh(f"ls {it.name}").split() == ["member", "set-aside"]
+        sh(f"etcdutl snapshot status {it.name}/set-aside/move-*/member/snap/db")
     assert members[0].ctl("member list") == before
     members[0].kill()
     for flags in ["", "--wal-dir=log"]:
@@ -257,12 +258,77 @@ def a_switched_cluster_moves_into_member() -> None:
         assert started(members, "--move-into-member")[0].value() == value
 
 
-def an_interrupted_move_hides_no_later_write_of_etcd() -> None:
-    (one,) = planned(1)
-    one.start(server="etcd")
-    one.ctl("put key imported")
+def an_upgraded_node_moves_unless_a_released_step_could_delete_it() -> None:
+    one = stopped_with_backup()
+    one.lay_out_as_released()
+    sh("mv n1/cluster identity-record")
+    assert started([one])[0].value() == "saved"
+    one.logs("the cluster identity is")
     one.stop()
-    sh("$SERVER import n1 --data n1 --name n1; mount --bind n1/identity n1/identity")
+    assert Path("n1/identity").exists(), "it could go back to a version without identities"
+    one.start(server="etcd")
+    assert one.process.wait(PATIENCE_SECONDS) != 0
+
+    assert started([one])[0].value() == "saved"
+    one.stop()
+    assert sh("ls n1") == "member"
+
+    sh("rm -r n1")
+    switched(one).lay_out_as_released()
+    for _ in range(3):
+        assert started([one])[0].value() == "imported"
+        one.stop()
+        sh("rm -r n1/member")
+
+
+def a_switched_node_without_member_starts_no_empty_cluster() -> None:
+    one = switched(planned(1)[0])
+    sh("mv n1/member moved")
+    one.start()
+    assert one.process.wait(PATIENCE_SECONDS) == 11
+    sh("mv moved n1/member")
+    assert started([one])[0].value() == "imported"
+
+
+def an_undone_restore_names_the_later_writes() -> None:
+    one = switched(planned(1)[0])
+    one.lay_out_as_released()
+    started([one])[0].ctl("snapshot save backup.db")
+    one.ctl("put key later")
+    one.stop()
+    sh("mv n1/member old; etcdutl snapshot restore backup.db --data-dir new; mv new/member n1")
+    assert started([one])[0].value() == "imported"
+    one.stop()
+
+    sh("rm -r n1/member; mv old n1/member")
+    one.start()
+    assert one.process.wait(PATIENCE_SECONDS) == 1
+    (kept,) = re.findall("with the one in (.*?),", one.log())
+    sh(f"rm -r n1/member; mv {kept}/member n1")
+    assert started([one])[0].value() == "later"
+
+
+def a_lone_node_stops_for_a_rival_that_comes_later() -> None:
+    first, *others = members = started(planned(3))
+    first.ctl("snapshot save backup.db")
+    for it in members:
+        it.kill()
+    sh(f"rm -r n1; etcdutl snapshot restore backup.db --data-dir n1 {Member(1).identity}")
+    started([first])
+    started(others)
+    assert first.process.wait(PATIENCE_SECONDS) == 1
+
+    first.start()
+    assert first.process.wait(PATIENCE_SECONDS) == 1
+    assert "ready to serve" not in first.log()
+    first.cluster = [first]
+    started([first])
+
+
+def an_interrupted_move_hides_no_later_write_of_etcd() -> None:
+    one = switched(planned(1)[0])
+    one.lay_out_as_released()
+    sh("mount --bind n1/identity n1/identity")
     one.start("--move-into-member")
     assert one.process.wait(PATIENCE_SECONDS) == 1
     sh("umount n1/identity")
@@ -288,11 +354,12 @@ def no_hint_removes_the_nodes_own_data() -> None:
 def a_refused_move_leaves_the_node_whole() -> None:
     one = stopped_with_backup()
     sh("mount -t tmpfs none n1; $SERVER import backup.db --data n1 --name n1")
+    one.lay_out_as_released()
     one.cluster = planned(3)
     one.start("--move-into-member")
     assert one.process.wait(PATIENCE_SECONDS) == 2
     one.cluster = [one]
-    sh("mount -o remount,size=$(($(du -sk n1 | cut -f1) + 8))k n1")
+    sh("mount -o remount,size=$(du -sk n1 | cut -f1)k n1")
     one.start("--move-into-member")
     assert one.process.wait(PATIENCE_SECONDS) == 1
     assert sh("ls n1/member") == ""
@@ -305,4 +372,12 @@ def stopped_with_backup() -> Member:
     one.ctl("put key saved")
     one.ctl("snapshot save backup.db")
     one.stop()
+    return one
+
+
+def switched(one: Member) -> Member:
+    one.start(server="etcd")
+    one.ctl("put key imported")
+    one.stop()
+    sh("$SERVER import n1 --data n1 --name n1")
     return one

@@ -1,14 +1,13 @@
 //! Decides whether a node bootstraps, joins or restarts. As in etcd, the data folder overrides the
 //! `--initial-*` flags.
 
-use althing_node::data_folder::has_store;
 use althing_node::{MemberAddress, Settings};
 
 use super::url::Url;
 use super::values::Values;
 use crate::failure::{Failure, Kind};
 use crate::input;
-use crate::server::reject_unimported_data;
+use crate::server::{may_be_alone_by_mistake, reject_unimported_data};
 
 pub(super) const PEER_URL_DEFAULT: &str = "http://localhost:2380";
 
@@ -32,8 +31,7 @@ pub(super) fn configure(
     }
     if load_from_data_folder(node)? {
         reject_unimported_data(node)?;
-        // A recovery leaves a node alone on purpose, and within `member`.
-        node.expects_peers = lists_peers(values) && has_store(&node.data);
+        node.expects_peers = lists_peers(values) && may_be_alone_by_mistake(&node.data);
         return adopt_name(node, name, advertised.is_some());
     }
     // etcd replaces its default if the name is another one, even if the default is written out.

@@ -74,12 +74,11 @@ async fn serve(values: &Values) -> Result<Outcome, Failure> {
     recovery::prepare(values).await?;
     recovery::make_room_for_replacement(values).await?;
     recovery::move_into_member(values)?;
-    let mut server = convert::server(values, Purpose::Serve)?;
+    let server = convert::server(values, Purpose::Serve)?;
     for warning in &server.warnings {
         tracing::warn!("{}", printable(warning.as_bytes()));
     }
     auto_tls::generate(values, &server)?;
-    recovery::nest(&mut server.launch.node);
     server::serve(server.launch).await.map_err(with_etcd_flag_names)
 }
 

@@ -13,7 +13,7 @@ use super::convert::{self, Purpose};
 use super::url::Url;
 use super::values::Values;
 use crate::failure::{Failure, Kind};
-use crate::server::{self, Launch};
+use crate::server::{self, Launch, Reason};
 
 /// Bounds the question whether the cluster waits for a replacement, with its look-ups.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(25);
@@ -77,36 +77,7 @@ pub(super) fn move_into_member(values: &Values) -> Result<(), Failure> {
     if !values.moves_into_member || !has_store(&data) {
         return Ok(());
     }
-    let node = convert::server(values, Purpose::Serve)?.launch.node;
-    let is_alone = || Backup::of_stopped_node(&data).is_ok_and(|it| it.members <= 1);
-    // Within `member`, a node that was imported alone by mistake would look like a recovery.
-    if node.expects_peers && node.members.len() == 1 && is_alone() {
-        return Err(Failure::usage("the node is alone, and --initial-cluster lists other members")
-            .hint("start it without --move-into-member, or list only this member"));
-    }
-    server::move_into_member(&data)
-}
-
-/// Puts a node into `member`, unless its files lie beside that.
-pub(super) fn nest(node: &mut Settings) {
-    if !has_store(&node.data) {
-        // The node reports a folder that it cannot create.
-        let _ = create_member(&node.data);
-        node.data = nested(&node.data);
-    } else {
-        tracing::warn!(
-            "the node's files lie beside `member`, so scripts that copy or remove it miss them; \
-             start once with --move-into-member when the switch or upgrade is final"
-        );
-    }
-}
-
-/// Other programs would start empty here. `wal` stops older versions, and `snap` stops etcd.
-fn create_member(data: &Path) -> std::io::Result<()> {
-    server::create_private_folder(&nested(data))?;
-    server::create_private_folder(&data.join("member/wal"))?;
-    let note = "This file keeps etcd from starting without the data in the folder `althing`.\n";
-    std::fs::write(data.join("member/snap"), note)
+    server::move_into_member(&convert::server(values, Purpose::Serve)?.launch.node)
 }
 
 /// Removing `member` does not wipe a node whose files lie beside it. This sets them aside if the
@@ -114,7 +85,7 @@ fn create_member(data: &Path) -> std::io::Result<()> {
 pub(super) async fn make_room_for_replacement(values: &Values) -> Result<(), Failure> {
     let data = convert::data_folder(values);
     let joins = values.text("initial-cluster-state") == Some("existing");
-    if !joins || data.join("member").exists() || !has_store(&data) {
+    if !joins || server::holds_etcd_data(&data) || !has_store(&data) {
         return Ok(());
     }
     let Launch { node, options, addresses, .. } = convert::server(values, Purpose::Serve)?.launch;
@@ -134,15 +105,12 @@ pub(super) async fn make_room_for_replacement(values: &Values) -> Result<(), Fai
         return Ok(());
     }
     tracing::warn!("`member` is gone, and the cluster waits for a new member at this address");
-    server::replace_data(&data, |_| Ok(()))
+    server::replace_data(&data, Reason::Wipe, |_| Ok(()))
 }
 
 /// `node` is alone, and has the name of the flags.
 fn adopt(values: &Values, mut node: Settings, restored: &Restored) -> Result<(), Failure> {
     let backup = Backup::read(&node.data).map_err(|error| unreadable(&node.data, error))?;
-    if server::is_imported_from(&node.data, &backup) {
-        return Ok(());
-    }
     let expects_peers = restored.members.len() > 1 || cluster::lists_peers(values);
     if restored.name != node.name && expects_peers && !values.is_true("force-new-cluster") {
         return Err(Failure::usage(format!(
@@ -164,7 +132,7 @@ fn adopt(values: &Values, mut node: Settings, restored: &Restored) -> Result<(),
     }
     node.cluster_token = format!("{:x}", restored.cluster);
     tracing::warn!(revision = backup.keyspace.revision(), "adopting the restored `member` folder");
-    install(node, backup)
+    install(node, Reason::Restore, backup)
 }
 
 fn force_new_cluster(node: Settings, is_renamed: bool) -> Result<(), Failure> {
@@ -172,7 +140,8 @@ fn force_new_cluster(node: Settings, is_renamed: bool) -> Result<(), Failure> {
     let backup = if althing_node::has_data(data) {
         server::reject_unimported_data(&node)?;
         let backup = Backup::of_stopped_node(data).map_err(|error| unreadable(data, error))?;
-        Some(backup).filter(|it| it.members != 1 || is_renamed || has_store(data))
+        let is_done = backup.members == 1 && !is_renamed && !server::may_be_alone_by_mistake(data);
+        (!is_done).then_some(backup)
     } else if server::holds_etcd_data(data) {
         Some(Backup::read(data).map_err(|error| unreadable(data, error))?)
     } else {
@@ -181,10 +150,10 @@ fn force_new_cluster(node: Settings, is_renamed: bool) -> Result<(), Failure> {
     tracing::warn!(
         "--force-new-cluster drops all other members at each start; remove it before you add any"
     );
-    backup.map_or(Ok(()), |backup| install(node, backup))
+    backup.map_or(Ok(()), |backup| install(node, Reason::Force, backup))
 }
 
-fn install(node: Settings, backup: Backup) -> Result<(), Failure> {
+fn install(node: Settings, reason: Reason, backup: Backup) -> Result<(), Failure> {
     let failed = |cause: &dyn std::fmt::Display| {
         Failure::new(Kind::Other, "cannot write the data of the new cluster")
             .cause(cause)
@@ -192,7 +161,7 @@ fn install(node: Settings, backup: Backup) -> Result<(), Failure> {
     };
 
     let replaced = Predecessors::of_stopped_node(&locate(&node.data));
-    server::replace_data(&node.data.clone(), |data| {
+    server::replace_data(&node.data.clone(), reason, |data| {
         restore(&Settings { data: data.clone(), ..node }, backup, 0).map_err(|it| failed(&it))?;
         replaced.save(&data).map_err(|it| failed(&it))
     })

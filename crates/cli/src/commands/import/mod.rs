@@ -27,7 +27,7 @@ use crate::settings::{self, ServeArguments};
 Keeps every key's revisions, version and lease, the history, and users and roles. Run it once for
 each node, with the same source. Use the --name, --data, --cluster-token and --initial-cluster that
 the node will use. Without --initial-cluster, the node is a cluster of one. --data can be etcd's
-data folder, whose files stay unchanged.
+data folder, whose files move to `set-aside` in it.
 
 A running cluster is copied once, or followed with --follow until Ctrl-C. Both end by comparing
 every key. --cacert, --cert, --key and --user apply to etcd, and the user needs the role root.
@@ -128,14 +128,8 @@ fn endpoints(source: &Path) -> Option<String> {
 
 /// Fails if an import could not write to the folder once etcd has stopped.
 fn check_folder(data: &Path) -> Result<(), Failure> {
-    Handover::reject_earlier_import(data)?;
+    Handover::require_room(data)?;
     Handover::require_log(data)?;
-    let entries = data.read_dir().into_iter().flatten().flatten();
-    if let Some(file) = entries.map(|it| it.path()).find(|it| it.is_file()) {
-        return Err(Failure::new(Kind::Other, "the data folder is not empty")
-            .cause(format!("it has the file {}", file.display()))
-            .hint("move its files away, or choose another folder with --data"));
-    }
     check_rights(data)
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use althing_node::Settings as Node;
 use althing_node::backup::{self, Backup, BackupFormat, BackupSummary};
 use clap::Args;
 
@@ -70,9 +71,13 @@ pub(crate) fn create_data_folder(
     let quota = settings.quota;
     let source_format = backup.format;
     let node = server::node_settings(settings, Default::default());
-    let summary = backup::restore(&node, backup, revision_bump);
-    let summary = summary.map_err(|error| backup_failure(source, &error))?;
-    handover.finish()?;
+    let (summary, aside) = handover.finish(|data| {
+        let restored = backup::restore(&Node { data, ..node.clone() }, backup, revision_bump);
+        restored.map_err(|error| backup_failure(source, &error))
+    })?;
+    if let Some(aside) = aside {
+        note(format, &format!("etcd's files are kept in {}", aside.display()));
+    }
     server::warn_about_foreign_owner(&node.data);
     if summary.memory > quota {
         let memory = format_size(summary.memory);

@@ -1,0 +1,141 @@
+//! Keeps a node's files in `member/althing`, and other programs from starting empty on them.
+//!
+//! Released versions also put them directly into the data folder. Such a node moves by itself
+//! unless a released procedure could then delete it.
+
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+
+use althing_node::Settings;
+use althing_node::backup::Backup;
+use althing_node::data_folder::{self, has_cluster_identity, has_store, nested};
+
+use super::beside_member;
+use super::replacement::{self, Reason, reject_unfinished_replacement, replace_data};
+use crate::failure::{Failure, Kind};
+
+const GUARD_NOTE: &str = "This file keeps etcd from starting without Althing's data.\n";
+
+/// Points `node` to the place of its files. Call it after the checks of the folder.
+pub(super) fn settle(node: &mut Settings) -> Result<(), Failure> {
+    let data = node.data.clone();
+    if data.canonicalize().is_ok_and(|real| real.ends_with(nested(Path::new("")))) {
+        return Ok(());
+    }
+
+    if moves_by_itself(&data)
+        && let Err(failure) = move_into_member(node)
+    {
+        // A move that has not begun leaves a whole node, which can serve.
+        if reject_unfinished_replacement(&data).is_err() {
+            return Err(failure);
+        }
+        tracing::warn!(
+            cause = failure.cause,
+            "the node stays beside `member`: {}",
+            failure.message
+        );
+    }
+
+    // The node itself reports a folder that it cannot write.
+    if has_store(&data) {
+        let _ = beside_member::mark(&data).and_then(|()| keep_etcd_out(&data));
+        if beside_member::is_switched(&data) {
+            tracing::warn!(
+                "the node's files lie beside `member`, so scripts that copy or remove it miss \
+                 them; start `althing etcd` once with --move-into-member when the switch is final"
+            );
+        }
+        return Ok(());
+    }
+    if !althing_node::has_data(&data) && node.join.is_empty() {
+        reject_lost_import(&data)?;
+    }
+    let _ = create_private_folder(&nested(&data)).and_then(|()| keep_others_out(&data));
+    node.data = nested(&data);
+    Ok(())
+}
+
+/// Released versions advise to remove `member` after a switch. Until the cluster has an identity,
+/// a member may go back to a version that does not look into `member`.
+fn moves_by_itself(data: &Path) -> bool {
+    has_store(data) && !beside_member::is_switched(data) && has_cluster_identity(data)
+}
+
+/// Moves the files of a node that lie beside `member`, and sets etcd's aside.
+pub(crate) fn move_into_member(node: &Settings) -> Result<(), Failure> {
+    let data = &node.data;
+    let is_alone = || Backup::of_stopped_node(data).is_ok_and(|backup| backup.members <= 1);
+    // Afterwards, a node that was imported alone by mistake would look like a recovery.
+    if node.expects_peers && node.members.len() == 1 && is_alone() {
+        return Err(Failure::usage("the node is alone, and --initial-cluster lists other members")
+            .hint("start it without --move-into-member, or list only this member"));
+    }
+
+    // Links need no space, and the node is whole in both places until the move is decided.
+    let link = |from: &Path, to: &Path| {
+        fs::hard_link(from, to).or_else(|_| fs::copy(from, to).and_then(|_| replacement::sync(to)))
+    };
+    replace_data(data, Reason::Move, |new| {
+        let names = data_folder::files(data);
+        let linked = names.iter().try_for_each(|name| link(&data.join(name), &new.join(name)));
+        linked.map_err(|error| replacement::failure(data, &error))
+    })
+}
+
+/// Returns whether the node can be alone because its import listed no other member. A recovery
+/// leaves a node alone on purpose.
+pub(crate) fn may_be_alone_by_mistake(data: &Path) -> bool {
+    has_store(data) || Reason::of_node(data) == Some(Reason::Import)
+}
+
+/// A new cluster would hide that the imported keys are missing.
+fn reject_lost_import(data: &Path) -> Result<(), Failure> {
+    let folder = data.display();
+    if replacement::draft_folder(data).exists() {
+        return Err(Failure::new(Kind::Other, format!("a restore into {folder} has not finished"))
+            .cause("this node would start with an empty store")
+            .hint("repeat it; to start empty, remove member/althing.new"));
+    }
+    let Some(aside) = replacement::last_set_aside(data, Reason::Import) else { return Ok(()) };
+    Err(Failure::new(Kind::Removed, format!("the imported node is missing from {folder}"))
+        .cause("it was in `member`, and this node would start with an empty store")
+        .hint(format!(
+            "put that `member` back, or replace this member. To start empty, move {} away, which \
+             has etcd's data from before the import",
+            aside.display()
+        )))
+}
+
+/// Older versions of Althing take an empty `wal` for etcd's data, and stop.
+pub(super) fn keep_others_out(data: &Path) -> io::Result<()> {
+    create_private_folder(&data.join("member/wal"))?;
+    keep_etcd_out(data)
+}
+
+/// etcd stops if `snap` is no folder.
+fn keep_etcd_out(data: &Path) -> io::Result<()> {
+    let guard = data.join("member/snap");
+    if guard.exists() {
+        return Ok(());
+    }
+    create_private_folder(&data.join("member"))?;
+    fs::write(guard, GUARD_NOTE)
+}
+
+/// Returns whether etcd has run on the folder, or `etcdutl` has restored it.
+pub(crate) fn holds_etcd_data(data: &Path) -> bool {
+    let log = data.join("member/wal");
+    let is_guard = nested(data).exists() && is_empty_folder(&log);
+    data.join("member/snap/db").exists() || log.exists() && !is_guard
+}
+
+pub(super) fn is_empty_folder(path: &Path) -> bool {
+    path.read_dir().is_ok_and(|mut entries| entries.next().is_none())
+}
+
+pub(crate) fn create_private_folder(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
