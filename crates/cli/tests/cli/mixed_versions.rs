@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use althing_etcd_api::etcdserverpb as pb;
+use althing_node::data_folder::locate;
 use althing_testbed::{clean_command, program};
 use futures_util::future::try_join_all;
 use pb::maintenance_client::MaintenanceClient;
@@ -48,7 +49,20 @@ async fn released_and_new_nodes_share_writes_snapshots_and_leadership() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs althing-595b72c4, soak"]
 async fn a_cluster_gets_its_identity_in_a_rolling_upgrade_under_load() {
-    let release = program("althing-595b72c4");
+    upgrade_under_load("althing-595b72c4", |cluster| {
+        assert!(!cluster.servers.iter().any(|server| server.log().contains("cluster identity")));
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs althing-53f0baca, soak"]
+async fn the_last_release_is_upgraded_under_load() {
+    upgrade_under_load("althing-53f0baca", |cluster| drop(common_identity(cluster))).await;
+}
+
+async fn upgrade_under_load(release: &str, before_each_step: impl Fn(&Cluster)) {
+    let release = program(release);
     let mut cluster = Cluster::plan(3, &["--snapshot-entries", "50"]);
     cluster.servers.iter_mut().for_each(|server| server.start_with(clean_command(&release)));
     let load = Arc::new(Load::default());
@@ -64,7 +78,7 @@ async fn a_cluster_gets_its_identity_in_a_rolling_upgrade_under_load() {
         (2, althing()),
     ];
     for (node, program) in steps {
-        assert!(!cluster.servers.iter().any(|server| server.log().contains("cluster identity")));
+        before_each_step(&cluster);
         cluster.servers[node].kill();
         load.wait_for_progress();
         cluster.servers[node].start_with(program);
@@ -80,6 +94,7 @@ async fn a_cluster_gets_its_identity_in_a_rolling_upgrade_under_load() {
     writer.await.expect("every write succeeds in the end");
     assert_eq!(assert_equal(&cluster).await, load.acknowledged.load(Ordering::Relaxed));
     assert_eq!(common_identity(&cluster), identity);
+    assert!(cluster.servers.iter().all(|server| locate(&server.data) == server.files()));
 }
 
 #[tokio::test]
@@ -177,7 +192,7 @@ fn newest_snapshot(server: &Server) -> u64 {
     let index = |name: &str| {
         u64::from_str_radix(name.strip_prefix("snapshot-")?.split('-').next()?, 16).ok()
     };
-    let files = server.data.read_dir().expect("the folder exists").flatten();
+    let files = locate(&server.data).read_dir().expect("the folder exists").flatten();
     files.filter_map(|file| index(file.file_name().to_str()?)).max().unwrap_or(0)
 }
 
