@@ -110,6 +110,18 @@ fn one_by_one<S: Serializer>(set: &HashSet<u64>, serializer: S) -> Result<S::Ok,
     list.end()
 }
 
+#[derive(Deserialize)]
+struct Table<V>(HashMap<u64, V>);
+
+impl<V: Serialize> Serialize for Table<V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        use serde::ser::SerializeMap as _;
+        let mut map = serializer.serialize_map(Some(self.0.len()))?;
+        self.0.iter().try_for_each(|(key, value)| map.serialize_entry(key, value))?;
+        map.end()
+    }
+}
+
 #[test]
 fn a_comparison_sees_order_unless_a_collection_has_none() {
     fn sees_order<T: Snapshot>(collect: impl Fn(Vec<u64>) -> T) -> bool {
@@ -125,6 +137,7 @@ fn a_comparison_sees_order_unless_a_collection_has_none() {
 
     assert!(!sees_order(HashSet::<u64>::from_iter));
     assert!(!sees_order(BinaryHeap::from_iter));
+    assert!(!sees_order(|all| Table(all.into_iter().zip([0; 50]).collect())));
     assert!(!sees_order(|all| Box::new(imbl::HashSet::<u64>::from_iter(all))));
     assert!(!sees_order(|all| vec![imbl::HashMap::<_, _>::from_iter(
         all.iter().map(|it| (*it, 0))

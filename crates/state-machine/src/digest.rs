@@ -191,7 +191,7 @@ impl Serializer for Hasher {
 
     /// A struct with a flattened field has no length, and hides the type of that field.
     fn serialize_map(self, length: Option<usize>) -> Result<Parts, Error> {
-        self.parts("", length.is_some() && self.order.counts_in(self.type_name))
+        self.parts("", length.is_some() && self.order.counts_in_entries_of(self.type_name))
     }
 
     fn serialize_struct(self, _: &str, _: usize) -> Result<Parts, Error> {

@@ -5,7 +5,16 @@ use std::any::type_name;
 use std::collections::VecDeque;
 
 /// The ends of the paths of lists. Their items do not decide.
-const LISTS: [&str; 6] = ["Vec", "VecDeque", "Vector", "LinkedList", "IndexMap", "IndexSet"];
+const LISTS: [&str; 8] = [
+    "Vec",
+    "VecDeque",
+    "Vector",
+    "LinkedList",
+    "IndexMap",
+    "IndexSet",
+    "LinkedHashMap",
+    "LinkedHashSet",
+];
 /// Parts of the paths of the collections and iterators whose order can differ between equal values.
 /// The last two hide the collection.
 const UNORDERED: [&str; 12] = [
@@ -41,21 +50,30 @@ impl Order {
     }
 
     /// A type without parameters is no collection, but lists the items of one that it hides.
-    pub(crate) fn counts_in(self, mut name: &str) -> bool {
-        if self == Self::OfLists {
-            return false;
-        }
-        while let Some(inner) = POINTERS.iter().find_map(|pointer| name.strip_prefix(pointer)) {
-            name = inner;
-        }
-
-        let mut paths = name.split_inclusive('<').filter_map(|part| part.strip_suffix('<'));
-        let is_generic = paths.clone().next().is_some() && !name.contains("<'_>");
-        let outermost_known = paths.find_map(|path| {
-            let is_list = LISTS.iter().any(|list| path.ends_with(list));
-            let is_unordered = UNORDERED.iter().any(|part| path.contains(part));
-            (is_list || is_unordered).then_some(is_list)
-        });
-        outermost_known.unwrap_or(is_generic)
+    pub(crate) fn counts_in(self, name: &str) -> bool {
+        let is_generic = without_pointers(name).contains('<') && !name.contains("<'_>");
+        self != Self::OfLists && is_list(name).unwrap_or(is_generic)
     }
+
+    /// Takes a type that hands serde the entries of a map one by one. It mostly hides a hash map.
+    pub(crate) fn counts_in_entries_of(self, name: &str) -> bool {
+        self != Self::OfLists && is_list(name) == Some(true)
+    }
+}
+
+/// The outermost known type decides.
+fn is_list(name: &str) -> Option<bool> {
+    let parts = without_pointers(name).split_inclusive('<');
+    parts.filter_map(|part| part.strip_suffix('<')).find_map(|path| {
+        let is_list = LISTS.iter().any(|list| path.ends_with(list));
+        let is_unordered = UNORDERED.iter().any(|part| path.contains(part));
+        (is_list || is_unordered).then_some(is_list)
+    })
+}
+
+fn without_pointers(mut name: &str) -> &str {
+    while let Some(inner) = POINTERS.iter().find_map(|pointer| name.strip_prefix(pointer)) {
+        name = inner;
+    }
+    name
 }
