@@ -113,7 +113,7 @@ impl<M: StateMachine> Batch<M> {
             host.fault.get_or_init(|| Error::new(ErrorKind::Stopped, message));
         }
 
-        host.publish_wake_at(&state);
+        host.publish_times(&state);
         let roster = state.roster.clone();
         drop(state);
 
@@ -208,7 +208,7 @@ impl<M: StateMachine> Application for Applier<M> {
 
     fn install(&mut self, state: Self::State) -> Self::State {
         let roster = unshared(&state).roster.clone();
-        self.host.publish_wake_at(&unshared(&state));
+        self.host.publish_times(&unshared(&state));
         let replaced = std::mem::replace(&mut *self.host.state.lock(), state);
         self.publish_roster(roster);
         replaced

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockReadGuard, watch};
 
 use crate::factory::Factory;
+use crate::log_clock::LogClock;
 use crate::runtime::metrics::{
     Counter, Gauge, Histogram, Instruments, PeerTrafficCounters, RoundTripHistograms,
 };
@@ -29,6 +30,7 @@ pub(crate) struct MachineHost<M> {
     pub(crate) roster: Mutex<Arc<Roster>>,
     /// What the state last asked for. It is set under the state's lock.
     pub(crate) wake_at: watch::Sender<Option<SystemTime>>,
+    pub(crate) clock: Mutex<LogClock>,
     pub(crate) factory: Factory<M>,
     /// Set under the state's lock when a command has failed, and may have left half of its change.
     pub(crate) fault: OnceLock<Error>,
@@ -55,10 +57,12 @@ impl<M: StateMachine> MachineHost<M> {
     pub(crate) fn new(replica: ReplicaState, state: SharedState<M>, factory: Factory<M>) -> Self {
         let roster = unshared(&state).roster.clone();
         let wake_at = unshared(&state).wake_at();
+        let clock = LogClock::new(unshared(&state).time());
         Self {
             replica,
             roster: Mutex::new(roster),
             wake_at: watch::Sender::new(wake_at),
+            clock: Mutex::new(clock),
             factory,
             state: Mutex::new(state),
             fault: OnceLock::new(),
@@ -70,7 +74,8 @@ impl<M: StateMachine> MachineHost<M> {
         }
     }
 
-    pub(crate) fn publish_wake_at(&self, state: &State<M>) {
+    pub(crate) fn publish_times(&self, state: &State<M>) {
+        self.clock.lock().observe(state.time());
         let due = state.wake_at();
         self.wake_at.send_if_modified(|known| std::mem::replace(known, due) != due);
     }

@@ -17,6 +17,7 @@ mod config;
 mod error;
 mod factory;
 mod host;
+mod log_clock;
 mod members;
 mod node_thread;
 mod replicated;

@@ -27,7 +27,7 @@ impl<M: StateMachine> Node<M> {
     pub(crate) async fn stamp(&self, version: u32) -> Result<Option<Stamp>, Obstacle> {
         let cluster_version = self.host.roster.lock().cluster_version();
         if cluster_version >= Some(version) {
-            return Ok(Some(stamp_now(version)));
+            return Ok(Some(self.stamp_now(version)));
         }
         if let Ok(None) = self.stamp_by_members(version) {
             return Ok(None);
@@ -50,14 +50,15 @@ impl<M: StateMachine> Node<M> {
         if !members.is_empty() && roster.cluster_version() < Some(version) {
             return Err(Obstacle::TooOld(members));
         }
-        Ok(is_stamped.then(|| stamp_now(version)))
+        Ok(is_stamped.then(|| self.stamp_now(version)))
     }
 
     /// Proposes a tick whenever this node leads and its machine is due.
     pub(crate) async fn wake_when_due(&self) {
         let mut wake_at = self.host.wake_at.subscribe();
         while let Ok(Some(due)) = wake_at.wait_for(Option::is_some).await.map(|due| *due) {
-            if let Ok(rest) = due.duration_since(SystemTime::now()) {
+            let now = self.host.clock.lock().now();
+            if let Ok(rest) = due.duration_since(now) {
                 let _ = timeout(rest.min(CLOCK_CHECK_INTERVAL), wake_at.changed()).await;
                 continue;
             }
@@ -71,9 +72,10 @@ impl<M: StateMachine> Node<M> {
             sleep(TICK_INTERVAL_MIN).await;
         }
     }
-}
 
-fn stamp_now(version: u32) -> Stamp {
-    let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
-    Stamp { time: time.try_into().unwrap_or(u64::MAX), seed: random(), version }
+    fn stamp_now(&self, version: u32) -> Stamp {
+        let now = self.host.clock.lock().now();
+        let time = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();
+        Stamp { time: time.try_into().unwrap_or(u64::MAX), seed: random(), version }
+    }
 }

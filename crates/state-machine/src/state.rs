@@ -65,6 +65,11 @@ impl<M: StateMachine> State<M> {
         catch_panic(|| self.machine.wake_at()).ok().flatten()
     }
 
+    /// Returns the log's time.
+    pub fn time(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_nanos(self.latest.time)
+    }
+
     /// Returns the highest index that the machine has seen with a stamp.
     pub const fn latest_index(&self) -> Index {
         Index(self.latest.index)
@@ -153,8 +158,7 @@ impl<M: StateMachine> State<M> {
     }
 
     fn context(&self, index: Index, seed: u64) -> Context {
-        let time = SystemTime::UNIX_EPOCH + Duration::from_nanos(self.latest.time);
-        Context::new(index.0, time, Random::new(seed).next_u64())
+        Context::new(index.0, self.time(), Random::new(seed).next_u64())
     }
 
     const fn require_version(needed: u32) -> Result<(), Fault> {
