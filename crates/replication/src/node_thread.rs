@@ -88,6 +88,7 @@ async fn run<M: StateMachine>(
         let _ = ready.send(node.clone());
         let announce = async {
             node.propose_started_record(version).await;
+            node.record_names().await;
             node.publish_address().await;
         };
         tokio::join!(
@@ -210,6 +211,14 @@ impl<M: StateMachine> Node<M> {
         }
     }
 
+    async fn record_names(&self) {
+        let settings = self.settings.clone();
+        if let Ok(Err(error)) = althing_spawn::blocking_task(move || settings.save_initial()).await
+        {
+            tracing::warn!("cannot record the names in the data folder: {error}");
+        }
+    }
+
     /// Writes this member's address to the log if it has moved. It waits while another member has
     /// that address there.
     async fn publish_address(&self) {
@@ -247,5 +256,27 @@ impl<M: StateMachine> Node<M> {
                 let _ = self.handle.transfer_leadership(to).await;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn warns(config: &Config) -> bool {
+        let log = tempfile::NamedTempFile::new().expect("a temporary file");
+        let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().expect("it exists"));
+        let settings = Settings::new("a", "", Vec::new());
+        tracing::subscriber::with_default(subscriber.finish(), || listen(config, &settings))
+            .expect("a free port");
+        std::fs::read_to_string(log).expect("text").contains("can act as a member")
+    }
+
+    #[test]
+    fn plain_text_beyond_loopback_gets_a_warning_unless_it_is_allowed() {
+        let config = |address| Config::new("", "a", ["a=127.0.0.1:1"]).listen(address);
+        assert!(warns(&config("0.0.0.0:0")));
+        assert!(!warns(&config("0.0.0.0:0").allow_plain_text()));
+        assert!(!warns(&config("127.0.0.1:0")));
     }
 }

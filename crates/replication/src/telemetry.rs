@@ -10,6 +10,7 @@ use crate::StateMachine;
 use crate::node_thread::Node;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+const COUNTERS: usize = 4;
 
 impl<M: StateMachine> Node<M> {
     /// A recorder can be installed after the node has started, so each round looks it up.
@@ -22,13 +23,21 @@ impl<M: StateMachine> Node<M> {
         ];
         let labels = labels.map(|(key, value)| Label::new(key, value.clone()));
 
+        let gauge = |name| gauge!(format!("althing.replication.{name}"), labels.iter());
+        let counter = |name| counter!(format!("althing.replication.{name}"), labels.iter());
+        // A stopped node must not show as a leader.
+        scopeguard::defer!(self.gauges().into_iter().for_each(|(name, _)| gauge(name).set(0)));
+
+        // A node that is opened again counts from zero, and its recorder does not.
+        let mut reported = [0; COUNTERS];
         loop {
             for (name, value) in self.gauges() {
-                gauge!(format!("althing.replication.{name}"), labels.iter()).set(value as f64);
+                gauge(name).set(value as f64);
             }
-            for (name, value) in self.counters() {
-                counter!(format!("althing.replication.{name}"), labels.iter()).absolute(value);
+            for ((name, value), before) in self.counters().into_iter().zip(&mut reported) {
+                counter(name).increment(value.saturating_sub(std::mem::replace(before, value)));
             }
+            counter("applied").absolute(self.handle.applied().0);
             sleep(INTERVAL).await;
         }
     }
@@ -48,10 +57,9 @@ impl<M: StateMachine> Node<M> {
         ]
     }
 
-    fn counters(&self) -> [(&'static str, u64); 5] {
+    fn counters(&self) -> [(&'static str, u64); COUNTERS] {
         let measured = self.handle.metrics();
         [
-            ("applied", self.handle.applied().0),
             ("leader_changes", measured.leader_changes_seen.get()),
             ("proposals.failed", measured.proposals_failed.get()),
             ("syncs", measured.wal_fsync.buckets().iter().map(|(_, count)| count).sum()),

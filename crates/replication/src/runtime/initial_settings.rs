@@ -68,6 +68,14 @@ impl Settings {
         File::open(&self.data)?.sync_all()
     }
 
+    /// A folder takes new names only once its log and its peers have accepted the program.
+    pub(crate) fn with_recorded_names(&self) -> Self {
+        let mut recorded = self.clone();
+        // Without a readable record, the names stay those of `self`.
+        let _ = recorded.load_initial();
+        Self { names: recorded.names, ..self.clone() }
+    }
+
     fn with_recorded_settings(&self, record: &Value) -> Option<Self> {
         let text = |value: &Value| value.as_str().map(str::to_owned);
         let member = |member: &Value| {

@@ -126,7 +126,7 @@ impl RecoveredNode {
 
         let cluster_identity = Arc::new(cluster_identity);
         let peer_positions = Arc::new(PeerPositionTracker::load(disk));
-        if let Err(error) = settings.save_initial() {
+        if let Err(error) = settings.with_recorded_names().save_initial() {
             // A node with a full disk must still start.
             tracing::warn!("cannot record the initial settings in the data folder: {error}");
         }

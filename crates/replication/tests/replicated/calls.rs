@@ -193,8 +193,11 @@ async fn the_figures_of_a_node_reach_the_recorder() {
     let recorder = builder.install_recorder().expect("no other test has one");
     let cluster = Cluster::new(Consensus::Raft);
     let config = Config::new(cluster.data("a"), "a", &cluster.members[..1]).cluster("measured");
-    let _node = open::<Counter>(config).await;
+    let node = open::<Counter>(config).await;
 
     let line = r#"althing_replication_is_leader{machine="",cluster="measured",member="a"} 1"#;
     until("it is recorded", async || recorder.render().contains(line)).await;
+
+    node.shutdown().await.expect("it stops");
+    assert!(!recorder.render().contains(line));
 }

@@ -81,6 +81,19 @@ async fn a_folder_and_a_backup_keep_their_names() {
 }
 
 #[tokio::test]
+async fn a_name_that_the_peers_refuse_does_not_stay() {
+    let cluster = Cluster::new(Consensus::Raft);
+    let [a, b, c] = cluster.open_all::<Counter>(|it| it).await;
+    a.shutdown().await.and(b.shutdown().await).and(c.shutdown().await).expect("all stop");
+
+    let named = |name, of_cluster| open::<Counter>(cluster.config(name).cluster(of_cluster));
+    let (a, _b) = tokio::join!(named("a", "north"), named("b", "north"));
+    a.propose(&7).await.expect("a majority");
+    named("c", "nroth").await.shutdown().await.expect("it stops");
+    assert_eq!(named("c", "north").await.read(|it| it.0).await.ok(), Some(7));
+}
+
+#[tokio::test]
 async fn members_that_have_joined_move_together() {
     let mut cluster = Cluster::new(Consensus::Raft);
     let a = open::<Counter>(Config::new(cluster.data("a"), "a", &cluster.members[..1])).await;
