@@ -8,7 +8,7 @@ fi
 # An operator asks for this once, on the volume of the survivor.
 request=${ETCD_DATA_DIR%/*}/force-new-cluster
 if [[ -e $request ]]; then
-    rm "$request"
+    rm -f "$request" "$ETCD_DATA_DIR/member/althing/forced"
     ETCD_FORCE_NEW_CLUSTER=true
 fi
 exec etcd

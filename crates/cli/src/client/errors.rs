@@ -124,7 +124,10 @@ fn from_status(status: &Status, endpoint: &str, effect: Effect) -> Failure {
     match Reason::of(status) {
         Reason::NoLeader => Failure::new(Kind::NoLeader, "the cluster has no leader")
             .cause(format!("{endpoint}: {}", status.message()))
-            .hint("`althing status` shows which nodes are up; a majority must be"),
+            .hint(
+                "`althing status` shows which nodes are up; a majority must be. If it is lost for \
+                 good, restore a survivor's `althing snapshot save FILE --data FOLDER`",
+            ),
         Reason::Witness | Reason::Learner => refused(Kind::Unreachable),
         Reason::Tls(fault) => incomplete(Kind::Unreachable).hint(tls_hint(fault)),
         // One exit code for both: a race decides whether the client notices a closed connection

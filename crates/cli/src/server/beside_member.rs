@@ -27,12 +27,12 @@ const MARK_FILE: &str = "member-is-marked";
 const ORIGIN_FILE: &str = "origin";
 
 /// What to do with a folder in which both programs have data.
-pub(super) const CHOICE_HINT: &str = "stop all members. To continue with etcd's data, move every file beside `member` out of the \
-     folder on each, and import a new snapshot. To continue with Althing's, move `member` out of \
-     the folder";
+pub(super) const CHOICE_HINT: &str = "stop all members. To continue with etcd's data, move every \
+    file beside `member` out of the folder on each, and import a new snapshot. To continue with \
+    Althing's, move `member` out of the folder";
 
-pub(super) const NESTED_HINT: &str = "to continue with Althing's data, move member/snap and member/wal out of the folder; to \
-     continue with etcd's, move member/althing out";
+pub(super) const NESTED_HINT: &str = "to continue with Althing's data, move member/snap and \
+    member/wal out of the folder; to continue with etcd's, move member/althing out";
 
 /// What is known of etcd's files in a folder that also has a node.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -116,6 +116,6 @@ pub(crate) fn warn_about_foreign_owner(data: &Path) {
     }
 }
 
-fn is_root_in_foreign_folder(data: &Path) -> bool {
+pub(super) fn is_root_in_foreign_folder(data: &Path) -> bool {
     geteuid().is_root() && data.metadata().is_ok_and(|it| it.uid() != 0)
 }

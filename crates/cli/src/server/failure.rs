@@ -16,9 +16,7 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
         NodeError::Removed => {
             let message = format!("this node was removed from the cluster ({folder})");
             let cause = "a removed member cannot rejoin with its old data";
-            let hint =
-                "run `althing member add`, then start the node with --join and an empty --data";
-            return Failure::new(kind, message).cause(cause).hint(hint);
+            return Failure::new(kind, message).cause(cause).hint(REMOVED_HINT);
         }
         NodeError::Settings(_) => ("the settings are inconsistent", "althing serve --help"),
         NodeError::Tls(_) => {
@@ -42,9 +40,10 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
         ),
         NodeError::RestoredAlone => (
             "--initial-cluster lists several members, but the data folder has only this one",
-            "if another cluster serves there, stop it, or wipe this member and add it there. \
-             Otherwise import or restore the same snapshot on each member, with all of them in \
-             --initial-cluster. For a cluster of one, list only this member",
+            "if another cluster serves there, each can have writes that the other lacks: back \
+             both up, and keep one stopped. Otherwise import or restore the same snapshot on each \
+             member, with all of them in --initial-cluster. For a cluster of one, list only this \
+             member",
         ),
         NodeError::Start(_) => {
             ("the node cannot start", "check the resource limits of this process")
@@ -121,6 +120,9 @@ const fn exit_kind(error: &NodeError) -> Kind {
     }
 }
 
+const REMOVED_HINT: &str = "run `althing member add`, then start the node with --join and an empty \
+                            --data. After a forced or restored cluster, keep the old folder: it \
+                            can have writes that the new cluster lacks";
 const UNUSABLE_FOLDER: &str = "the data folder cannot be used";
 const REJOIN_HINT: &str = "run `althing member delete` and `althing member add`, then start the \
                            node with --join and an empty --data; restore a single-node cluster \

@@ -7,8 +7,8 @@ use althing_node::backup::{Backup, MissingChange};
 use althing_node::data_folder::{has_store, nested};
 
 use super::beside_member::{CHOICE_HINT, NESTED_HINT, unreadable};
-use super::layout::holds_etcd_data;
-use super::replacement::{LOCK_FILE, Reason, replace_and_keep};
+use super::layout::{holds_etcd_data, replaced_clusters};
+use super::replacement::{LOCK_FILE, Reason, failure, replace_and_keep};
 use crate::failure::{Failure, Kind};
 use crate::output::printable;
 
@@ -41,7 +41,7 @@ impl Handover {
         if has_store(&nested(data)) {
             return Err(not_empty
                 .cause(format!("{} has the data of a node", data.display()))
-                .hint("move `member` out of it, or choose a new or empty folder with --data"));
+                .hint("rename `member` in it, or choose a new or empty folder with --data"));
         }
 
         let mut paths = data.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
@@ -131,7 +131,10 @@ impl Handover {
                 return Err(Failure::new(Kind::Other, message)
                     .hint("keep etcd stopped, and import a new snapshot"));
             }
-            write(new)
+
+            let written = write(new.clone())?;
+            replaced_clusters(data).save(&new).map_err(|error| failure(data, &error))?;
+            Ok(written)
         })
     }
 }

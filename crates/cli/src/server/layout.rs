@@ -10,18 +10,28 @@ use std::path::Path;
 
 use althing_node::Settings;
 use althing_node::backup::Backup;
-use althing_node::data_folder::{self, has_cluster_identity, has_store, nested};
+use althing_node::data_folder::{
+    self, Predecessors, has_cluster_identity, has_store, locate, nested,
+};
 
 use super::beside_member;
+use super::data_folder::is_root_in_foreign_folder;
 use super::replacement::{self, Reason, reject_unfinished_replacement, replace_data};
 use crate::failure::{Failure, Kind};
 
+/// Released versions write an import or a restore there first.
+const RELEASED_DRAFT: &str = "restoring";
 const GUARD_NOTE: &str = "This file keeps etcd from starting without Althing's data.\n";
 
 /// Points `node` to the place of its files. Call it after the checks of the folder.
 pub(super) fn settle(node: &mut Settings) -> Result<(), Failure> {
     let data = node.data.clone();
     if data.canonicalize().is_ok_and(|real| real.ends_with(nested(Path::new("")))) {
+        return Ok(());
+    }
+
+    // The folder's owner could not use what root adds.
+    if has_store(&data) && is_root_in_foreign_folder(&data) {
         return Ok(());
     }
 
@@ -32,11 +42,8 @@ pub(super) fn settle(node: &mut Settings) -> Result<(), Failure> {
         if reject_unfinished_replacement(&data).is_err() {
             return Err(failure);
         }
-        tracing::warn!(
-            cause = failure.cause,
-            "the node stays beside `member`: {}",
-            failure.message
-        );
+        let Failure { message, cause, .. } = failure;
+        tracing::warn!(cause, "the node stays beside `member`: {message}");
     }
 
     // The node itself reports a folder that it cannot write.
@@ -82,7 +89,12 @@ pub(crate) fn move_into_member(node: &Settings) -> Result<(), Failure> {
         let names = data_folder::files(data);
         let linked = names.iter().try_for_each(|name| link(&data.join(name), &new.join(name)));
         linked.map_err(|error| replacement::failure(data, &error))
-    })
+    })?;
+    tracing::warn!(
+        "the node has moved to {}; removing `member` now wipes it",
+        nested(data).display()
+    );
+    Ok(())
 }
 
 /// Returns whether the node can be alone because its import listed no other member. A recovery
@@ -91,14 +103,28 @@ pub(crate) fn may_be_alone_by_mistake(data: &Path) -> bool {
     has_store(data) || Reason::of_node(data) == Some(Reason::Import)
 }
 
+/// Returns the clusters that new data replaces: that of the node, and those of each `member` that
+/// was renamed within the data folder, the last name first.
+pub(crate) fn replaced_clusters(data: &Path) -> Predecessors {
+    let entries = data.read_dir().into_iter().flatten().flatten();
+    let renamed = entries.filter(|entry| entry.file_name() != "member");
+    let mut folders = Vec::from_iter(renamed.map(|entry| entry.path().join("althing")));
+    folders.sort_unstable();
+    folders.push(locate(data));
+    folders.reverse();
+    Predecessors::of_stopped_nodes(&folders)
+}
+
 /// A new cluster would hide that the imported keys are missing.
 fn reject_lost_import(data: &Path) -> Result<(), Failure> {
     let folder = data.display();
-    if replacement::draft_folder(data).exists() {
+    let drafts = [replacement::draft_folder(data), data.join(RELEASED_DRAFT)];
+    if let Some(draft) = drafts.iter().find(|draft| draft.exists()) {
         return Err(Failure::new(Kind::Other, format!("a restore into {folder} has not finished"))
             .cause("this node would start with an empty store")
-            .hint("repeat it; to start empty, remove member/althing.new"));
+            .hint(format!("repeat it, or delete {} to start without data", draft.display())));
     }
+
     let Some(aside) = replacement::last_set_aside(data, Reason::Import) else { return Ok(()) };
     Err(Failure::new(Kind::Removed, format!("the imported node is missing from {folder}"))
         .cause("it was in `member`, and this node would start with an empty store")

@@ -27,6 +27,7 @@ use self::failure::with_advice_without_quorum;
 pub(crate) use self::handover::Handover;
 pub(crate) use self::layout::{
     create_private_folder, holds_etcd_data, may_be_alone_by_mistake, move_into_member,
+    replaced_clusters,
 };
 use self::listen::bind_sockets;
 pub(crate) use self::listen::{ListenAddress, ListenAddresses, Place, bind_all};

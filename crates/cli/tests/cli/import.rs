@@ -477,6 +477,21 @@ fn only_althing_etcd_adopts_a_restored_member_folder() {
 }
 
 #[test]
+#[ignore = "needs root"]
+fn root_adds_nothing_to_the_released_folder_of_another_user() {
+    need("root").assert_declared();
+    let mut cluster = Cluster::start(1, &[]);
+    crate::identity::common_identity(&cluster);
+    cluster.servers[0].kill();
+    lay_out_as_released(&cluster.servers[0]);
+    let data = cluster.servers[0].data.clone();
+    std::os::unix::fs::chown(&data, Some(1), None).expect("root may");
+
+    cluster.start_all();
+    assert!(!data.join("member").exists());
+}
+
+#[test]
 #[ignore = "needs etcd-3.5"]
 fn members_that_are_imported_one_by_one_do_not_become_separate_clusters() {
     let tools = Tools::of("etcd-3.5");

@@ -26,6 +26,9 @@ scenarios! {
     recovery a_survivor_tells_its_state_and_forces_a_new_cluster BOTH;
     recovery replaced_members_stop_and_stay_down ALTHING;
     recovery a_forgotten_flag_splits_no_cluster ALTHING;
+    recovery a_forgotten_flag_drops_no_write_after_a_power_cut ALTHING;
+    recovery a_restore_onto_new_machines_stops_the_old_members ALTHING;
+    recovery an_interrupted_import_starts_no_empty_cluster ALTHING;
     recovery one_restored_member_stops_no_majority ALTHING;
     recovery members_that_are_restored_alone_leave_one_cluster ALTHING;
     recovery an_old_copy_names_the_member_to_force ALTHING;

@@ -52,7 +52,7 @@ class Day:
         self.numbers = itertools.count()
         self.acknowledged: set[str] = set()
         self.deleted: set[str] = set()
-        self.saved: dict[Member, Path] = {}
+        self.saved: dict[Member, str] = {}
         self.was_forced = False
         self.was_killed = False
 
@@ -90,10 +90,12 @@ class Day:
     def restore(self, _: Member) -> None:
         members = self.all_or_a_slip()
         is_alone = self.slips()
+        # Released manuals move the old `member` out of the data folder.
+        stays = self.chance.random() < 0.5
         for member in members:
             member.kill()
-            self.saved[member] = Path(f"saved/{next(self.numbers)}")
-            sh(f"mkdir -p {self.saved[member]}")
+            number = next(self.numbers)
+            self.saved[member] = f"{member.name if stays else 'saved'}/member.{number:04}"
             attempt(f"mv {member.name}/member {self.saved[member]}")
 
             identity = Member(int(member.name[1])).identity if is_alone else member.identity
@@ -106,7 +108,7 @@ class Day:
         members = [member for member in self.all_or_a_slip() if member in self.saved]
         for member in members:
             self.delete_node(member)
-            attempt(f"mv {self.saved.pop(member)}/member {member.name}")
+            attempt(f"mv {self.saved.pop(member)} {member.name}/member")
         self.start(*members)
 
     def wipe(self, member: Member) -> None:
@@ -161,7 +163,8 @@ class Day:
     def require_every_write(self) -> None:
         for member in self.members:
             member.kill()
-        folders = [*Path().glob("n?"), *Path().glob("n?/set-aside/*"), *Path().glob("saved/*")]
+        patterns = ["n?", "n?/set-aside/*", "*/member.*/althing"]
+        folders = [folder for pattern in patterns for folder in Path().glob(pattern)]
         kept = {key for folder in folders for key in keys_in(str(folder))}
 
         assert kept or self.deleted

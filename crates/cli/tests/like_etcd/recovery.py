@@ -109,6 +109,56 @@ def a_forgotten_flag_splits_no_cluster() -> None:
     assert started([first])[0].value() == "kept"
 
 
+def a_forgotten_flag_drops_no_write_after_a_power_cut() -> None:
+    first, *others = members = planned(3)
+    first.cluster = [first]
+    started([first], "--force-new-cluster")
+    for it in others:
+        first.ctl(f"member add {it.name} --peer-urls {it.peer}")
+        started([it], "--initial-cluster-state=existing")
+    first.stop()
+    others[0].ctl("put key late")
+    for it in others:
+        it.kill()
+
+    first.start("--force-new-cluster")
+    assert first.process.wait(PATIENCE_SECONDS) == 2
+    assert started(members)[0].value() == "late"
+    for it in members:
+        it.kill()
+    started([first], "--force-new-cluster")
+
+
+def a_restore_onto_new_machines_stops_the_old_members() -> None:
+    first, *old = started(planned(3))
+    first.ctl("snapshot save backup.db")
+    new = [first, Member(4), Member(5)]
+    for it in [first, *old]:
+        it.logs("the cluster identity is")
+        it.kill()
+    sh("mv n1/member n1/member.old")
+
+    for it in new:
+        it.cluster = new
+        sh(f"etcdutl snapshot restore backup.db --data-dir {it.name}/restored {it.identity}")
+        sh(f"mv {it.name}/restored/member {it.name}")
+    started(new)
+    for it in old:
+        it.start()
+    assert [it.process.wait(PATIENCE_SECONDS) for it in old] == [11, 11]
+
+
+def an_interrupted_import_starts_no_empty_cluster() -> None:
+    one = stopped_with_backup()
+    for draft in ["member/althing.new", "restoring"]:
+        sh(f"rm -r n1; mkdir -p n1/{draft}")
+        one.start()
+        assert one.process.wait(PATIENCE_SECONDS) == 1
+        sh("$SERVER import backup.db --data n1 --name n1")
+        assert started([one])[0].value() == "saved"
+        one.stop()
+
+
 def one_restored_member_stops_no_majority() -> None:
     first, second, _ = started(planned(3))
     first.ctl("snapshot save backup.db")

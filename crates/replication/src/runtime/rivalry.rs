@@ -17,7 +17,7 @@ use crate::runtime::peers::{
     BootstrapCheck, BootstrapRequest, NodeIdentity, RivalSearch, Transport,
 };
 use crate::runtime::recovery::RecoveredNode;
-use crate::runtime::{NodeError, Settings, succession};
+use crate::runtime::{Handle, NodeError, Settings, succession};
 
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long a replaced cluster has to dial this node, and so to learn that it is removed.
@@ -49,8 +49,8 @@ pub async fn require_no_rival(
 
     let mut ignored = vec![cluster];
     let addresses = if recovered.is_new_and_alone {
-        let replaced = recovered.predecessors.peers().iter().cloned().filter(is_other);
-        listed.into_iter().chain(replaced).collect()
+        listed.extend_from_slice(recovered.predecessors.peers());
+        listed.into_iter().filter(is_other).collect()
     } else if recovered.is_alone {
         // Those stop when they reach this node.
         ignored.extend(recovered.predecessors.clusters());
@@ -76,14 +76,24 @@ pub async fn require_no_rival(
 
 /// The search of a running node.
 pub(crate) struct RivalWatch {
-    pub(crate) transport: Arc<Transport>,
-    pub(crate) former_peers: Vec<String>,
-    pub(crate) own: ClusterId,
-    pub(crate) replaced: Vec<ClusterId>,
-    pub(crate) membership: watch::Receiver<MembershipView>,
+    transport: Arc<Transport>,
+    former_peers: Vec<String>,
+    own: ClusterId,
+    replaced: Vec<ClusterId>,
+    membership: watch::Receiver<MembershipView>,
 }
 
 impl RivalWatch {
+    pub(crate) fn new(node: &RecoveredNode, handle: &Handle, transport: &Arc<Transport>) -> Self {
+        Self {
+            transport: Arc::clone(transport),
+            former_peers: node.former_peers.clone(),
+            own: handle.shared.cluster,
+            replaced: node.predecessors.clusters(),
+            membership: handle.shared.subscribe_membership(),
+        }
+    }
+
     /// Returns when this node must stop.
     pub(crate) async fn run(self, settings: &Settings) -> NodeError {
         if self.former_peers.is_empty() {

@@ -5,7 +5,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use althing_core::{ClusterId, ClusterIdentity, Configuration, NodeId, Payload};
 use althing_storage::recognition::IdentityRecord;
@@ -35,11 +35,22 @@ struct Predecessor {
 }
 
 impl Predecessors {
-    /// Returns the cluster of the stopped node in `folder`, and those that it replaces. A recovery
-    /// must work on a damaged folder too, so this has what can be read.
-    pub fn of_stopped_node(folder: &Path) -> Self {
-        let earlier = Self::load(folder).0;
-        Self(Predecessor::read(folder).into_iter().chain(earlier).take(PREDECESSORS_MAX).collect())
+    /// Returns the clusters of the stopped nodes in `folders`, and those that they replace. A
+    /// recovery must work on a damaged folder too, so this has what can be read.
+    pub fn of_stopped_nodes(folders: &[PathBuf]) -> Self {
+        let of_node =
+            |folder: &PathBuf| Predecessor::read(folder).into_iter().chain(Self::load(folder).0);
+
+        let mut all: Vec<Predecessor> = Vec::new();
+        for found in folders.iter().flat_map(of_node) {
+            let is_same = |known: &Predecessor| {
+                (known.cluster, known.identity) == (found.cluster, found.identity)
+            };
+            if all.len() < PREDECESSORS_MAX && !all.iter().any(is_same) {
+                all.push(found);
+            }
+        }
+        Self(all)
     }
 
     pub(crate) fn load(folder: &Path) -> Self {

@@ -60,6 +60,7 @@ impl<A: Application> Runtime<A> {
         stop: impl Future<Output = ()>,
     ) -> Result<Stopping, NodeError> {
         let Self { settings, sockets, transport, recovered, handle, requests, application } = self;
+        let rivals = RivalWatch::new(&recovered, &handle, &transport);
         let RecoveredNode { opened, replica_state, stale_promise, predecessors, .. } = recovered;
         let RecoveredNode { committed, commit_mark, peer_positions, cluster_identity, .. } =
             recovered;
@@ -79,13 +80,6 @@ impl<A: Application> Runtime<A> {
         let replica = replica.committed_through(committed);
         publish_recovered_state(&*shared, &replica, applied.index);
 
-        let rivals = RivalWatch {
-            transport: Arc::clone(&transport),
-            former_peers: recovered.former_peers,
-            own: shared.cluster,
-            replaced: predecessors.clusters(),
-            membership: shared.subscribe_membership(),
-        };
         let context = PeerContext {
             identity: NodeIdentity { cluster: shared.cluster, node: shared.node },
             configured_cluster_id: settings.cluster_id(),

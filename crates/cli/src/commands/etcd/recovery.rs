@@ -1,6 +1,7 @@
 //! etcd's recovery procedures: a restored `member`, a removed one, and `--force-new-cluster`.
 
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use althing_etcd_file::Restored;
@@ -27,6 +28,10 @@ pub(super) async fn prepare(values: &Values) -> Result<(), Failure> {
     }
     let restored = server::new_restore(&data)?;
     let is_forced = values.is_true("force-new-cluster");
+    if !is_forced {
+        // It is mostly absent.
+        let _ = fs::remove_file(force_mark(&data));
+    }
     if restored.is_none() && !is_forced {
         return Ok(());
     }
@@ -52,12 +57,32 @@ pub(super) async fn prepare(values: &Values) -> Result<(), Failure> {
     }
 
     require_no_leader(values, &data).await?;
-    force_new_cluster(node, is_renamed)
+    force_new_cluster(node, is_renamed)?;
+    let marked = server::create_private_folder(&nested(&data))
+        .and_then(|()| fs::write(force_mark(&data), ""));
+    marked
+        .map_err(|error| Failure::new(Kind::Other, "cannot write to the data folder").cause(error))
+}
+
+/// This file exists if the last start had `--force-new-cluster`.
+fn force_mark(data: &Path) -> PathBuf {
+    nested(data).join("forced")
+}
+
+/// After a power cut, no leader tells a forgotten flag from a second disaster.
+fn reject_forgotten_flag(data: &Path, members: usize) -> Result<(), Failure> {
+    let mark = force_mark(data);
+    if members <= 1 || !mark.exists() {
+        return Ok(());
+    }
+    Err(Failure::usage("the last start had --force-new-cluster too, and the cluster has grown")
+        .cause("forcing it again would drop the writes that only other members have")
+        .hint(format!("remove the flag; to force a second time, delete {}", mark.display())))
 }
 
 /// A flag that stays in the settings of one member would otherwise split a healthy cluster.
 async fn require_no_leader(values: &Values, data: &Path) -> Result<(), Failure> {
-    let former = Predecessors::of_stopped_node(&locate(data));
+    let former = Predecessors::of_stopped_nodes(&[locate(data)]);
     let Launch { node, options, addresses, .. } = convert::server(values, Purpose::Check)?.launch;
     // The start itself reports that.
     let Ok(startup) = Startup::new(node, options) else { return Ok(()) };
@@ -140,6 +165,7 @@ fn force_new_cluster(node: Settings, is_renamed: bool) -> Result<(), Failure> {
     let backup = if althing_node::has_data(data) {
         server::reject_unimported_data(&node)?;
         let backup = Backup::of_stopped_node(data).map_err(|error| unreadable(data, error))?;
+        reject_forgotten_flag(data, backup.members)?;
         let is_done = backup.members == 1 && !is_renamed && !server::may_be_alone_by_mistake(data);
         (!is_done).then_some(backup)
     } else if server::holds_etcd_data(data) {
@@ -147,9 +173,7 @@ fn force_new_cluster(node: Settings, is_renamed: bool) -> Result<(), Failure> {
     } else {
         None
     };
-    tracing::warn!(
-        "--force-new-cluster drops all other members at each start; remove it before you add any"
-    );
+    tracing::warn!("--force-new-cluster drops all other members; remove it before you add any");
     backup.map_or(Ok(()), |backup| install(node, Reason::Force, backup))
 }
 
@@ -160,7 +184,7 @@ fn install(node: Settings, reason: Reason, backup: Backup) -> Result<(), Failure
             .hint("the earlier data is unchanged; free disk space, and start again")
     };
 
-    let replaced = Predecessors::of_stopped_node(&locate(&node.data));
+    let replaced = server::replaced_clusters(&node.data);
     server::replace_data(&node.data.clone(), reason, |data| {
         restore(&Settings { data: data.clone(), ..node }, backup, 0).map_err(|it| failed(&it))?;
         replaced.save(&data).map_err(|it| failed(&it))
