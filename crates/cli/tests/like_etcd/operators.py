@@ -18,6 +18,7 @@ from typing import Any
 from members import PATIENCE_SECONDS, Member, attempt, planned, sh, started, until
 
 FOLDERS = ["new", "switched", "upgraded", "switched by a release"]
+READY = "ready to serve client requests"
 TIMING = "--election-timeout=300 --heartbeat-interval=30"
 # A node that has no leader by then is probed again after the next step.
 START_SECONDS = 3
@@ -81,7 +82,7 @@ class Day:
         self.start(*(member for member in self.members if not is_running(member)))
 
     def force(self, survivor: Member) -> None:
-        for member in {survivor, *self.all_or_a_slip()}:
+        for member in [survivor, *self.all_or_a_slip()]:
             member.kill()
         survivor.start(f"{TIMING} --force-new-cluster")
         if self.slips():
@@ -140,16 +141,17 @@ class Day:
     def finish_switch(self, member: Member) -> None:
         """Either way must keep the node's writes."""
         member.kill()
-        if Path(member.name, "identity").exists() and self.slips():
+        if self.slips() and Path(member.name, "identity").exists():
             sh(f"rm -rf {member.name}/member")
         else:
             self.flags[member] += " --move-into-member"
         self.start(member)
 
     def revert_unit(self, member: Member) -> None:
+        """etcd must not start where a node has served, unless it has data of its own there."""
+        has_served = READY in member.log()
         member.kill()
-        has_only_althing = keys_in(member.name) and not Path(member.name, "member/snap/db").exists()
-        if has_only_althing:
+        if has_served and not Path(member.name, "member/snap/db").exists():
             member.start(server="etcd")
             assert member.process.wait(PATIENCE_SECONDS) != 0
         self.start(member)
@@ -237,7 +239,7 @@ def is_running(member: Member) -> bool:
 
 
 def has_settled(member: Member) -> bool:
-    return not is_running(member) or "ready to serve client requests" in member.log()
+    return not is_running(member) or READY in member.log()
 
 
 def encoded(key: str) -> str:
