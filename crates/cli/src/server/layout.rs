@@ -108,7 +108,8 @@ pub(crate) fn may_be_alone_by_mistake(data: &Path) -> bool {
 pub(crate) fn replaced_clusters(data: &Path) -> Predecessors {
     let entries = data.read_dir().into_iter().flatten().flatten();
     let renamed = entries.filter(|entry| entry.file_name() != "member");
-    let mut folders = Vec::from_iter(renamed.map(|entry| entry.path().join("althing")));
+    let places = renamed.map(|entry| entry.path().join("althing"));
+    let mut folders = Vec::from_iter(places.filter(|place| has_store(place)));
     folders.sort_unstable();
     folders.push(locate(data));
     folders.reverse();

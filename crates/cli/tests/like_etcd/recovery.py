@@ -348,6 +348,7 @@ def an_undone_restore_names_the_later_writes() -> None:
     one.stop()
     sh("mv n1/member old; etcdutl snapshot restore backup.db --data-dir new; mv new/member n1")
     assert started([one])[0].value() == "imported"
+    assert "cannot read" not in one.log()
     one.stop()
 
     sh("rm -r n1/member; mv old n1/member")

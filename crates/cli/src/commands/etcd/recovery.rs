@@ -1,8 +1,8 @@
 //! etcd's recovery procedures: a restored `member`, a removed one, and `--force-new-cluster`.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
 use althing_etcd_file::Restored;
 use althing_node::backup::{Backup, restore};
@@ -58,10 +58,14 @@ pub(super) async fn prepare(values: &Values) -> Result<(), Failure> {
 
     require_no_leader(values, &data).await?;
     force_new_cluster(node, is_renamed)?;
-    let marked = server::create_private_folder(&nested(&data))
-        .and_then(|()| fs::write(force_mark(&data), ""));
-    marked
-        .map_err(|error| Failure::new(Kind::Other, "cannot write to the data folder").cause(error))
+    mark_as_forced(&data).map_err(|error| {
+        Failure::new(Kind::Other, format!("cannot write to {}", data.display())).cause(error)
+    })
+}
+
+fn mark_as_forced(data: &Path) -> io::Result<()> {
+    server::create_private_folder(&nested(data))?;
+    fs::write(force_mark(data), "")
 }
 
 /// This file exists if the last start had `--force-new-cluster`.

@@ -215,7 +215,7 @@ pub(super) fn help() -> String {
                     althing etcd --check [FLAGS]   names what would stop it, while etcd \
                     runs\n       \
                     althing etcd --move-into-member [FLAGS]\n           \
-                    first moves an imported or older node into `member`\n"
+                    first moves the node of an older import into `member`\n"
         .to_owned();
     for heading in HEADINGS {
         text += &format!("\n{heading}:\n");
