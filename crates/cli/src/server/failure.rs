@@ -13,11 +13,7 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
     let folder = data.display();
     let kind = exit_kind(error);
     let (message, hint) = match error {
-        NodeError::Removed => {
-            let message = format!("this node was removed from the cluster ({folder})");
-            let cause = "a removed member cannot rejoin with its old data";
-            return Failure::new(kind, message).cause(cause).hint(REMOVED_HINT);
-        }
+        NodeError::Removed => return removal(data),
         NodeError::Settings(_) => ("the settings are inconsistent", "althing serve --help"),
         NodeError::Tls(_) => {
             return Failure::new(Kind::Other, "cannot load a TLS certificate, key or CA")
@@ -39,11 +35,10 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
              an empty --data",
         ),
         NodeError::RestoredAlone => (
-            "--initial-cluster lists several members, but the data folder has only this one",
-            "if another cluster serves there, each can have writes that the other lacks: back \
-             both up, and keep one stopped. Otherwise import or restore the same snapshot on each \
-             member, with all of them in --initial-cluster. For a cluster of one, list only this \
-             member",
+            "this node would be a cluster of one beside other members",
+            "if another cluster serves, each can have writes that the other lacks: back both up, \
+             and keep one stopped. If --initial-cluster lists several members, import or restore \
+             the same snapshot on each with all of them, or list only this one",
         ),
         NodeError::Start(_) => {
             ("the node cannot start", "check the resource limits of this process")
@@ -79,6 +74,18 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
         NodeError::Panicked => ("the node panicked", "report this bug with the log lines above"),
     };
     Failure::new(kind, format!("{message} ({folder})")).cause(error).hint(hint)
+}
+
+/// A forced or restored cluster removes members too.
+fn removal(data: &Path) -> Failure {
+    let folder = data.display();
+    Failure::new(Kind::Removed, format!("this node was removed from the cluster ({folder})"))
+        .cause("a removed member cannot rejoin with its old data")
+        .hint(format!(
+            "run `althing member add`, then start the node with --join and an empty --data. After \
+             a forced or restored cluster, keep the old folder: it can have writes that the new \
+             cluster lacks. To undo that recovery, stop the new cluster and delete {folder}/removed"
+        ))
 }
 
 /// Replacing a member needs a quorum, which its failure may have cost. This adds the other way.
@@ -120,9 +127,6 @@ const fn exit_kind(error: &NodeError) -> Kind {
     }
 }
 
-const REMOVED_HINT: &str = "run `althing member add`, then start the node with --join and an empty \
-                            --data. After a forced or restored cluster, keep the old folder: it \
-                            can have writes that the new cluster lacks";
 const UNUSABLE_FOLDER: &str = "the data folder cannot be used";
 const REJOIN_HINT: &str = "run `althing member delete` and `althing member add`, then start the \
                            node with --join and an empty --data; restore a single-node cluster \

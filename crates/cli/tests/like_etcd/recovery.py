@@ -136,16 +136,23 @@ def a_restore_onto_new_machines_stops_the_old_members() -> None:
     for it in [first, *old]:
         it.logs("the cluster identity is")
         it.kill()
-    sh("mv n1/member n1/member.old")
 
     for it in new:
         it.cluster = new
         sh(f"etcdutl snapshot restore backup.db --data-dir {it.name}/restored {it.identity}")
-        sh(f"mv {it.name}/restored/member {it.name}")
+        sh(f"cd {it.name}; mv --backup=numbered restored/member .")
     started(new)
     for it in old:
         it.start()
     assert [it.process.wait(PATIENCE_SECONDS) for it in old] == [11, 11]
+
+    first.ctl("put key restored")
+    for it in new:
+        it.kill()
+    sh("rm -r n1/member; mv n1/member.~1~ n1/member")
+    for it in old:
+        Path(*re.findall("new cluster and delete (.*?/removed)", it.log())).unlink()
+    assert started([first, *old])[0].value() == ""
 
 
 def an_interrupted_import_starts_no_empty_cluster() -> None:
