@@ -148,7 +148,7 @@ class Day:
         self.start(member)
 
     def revert_unit(self, member: Member) -> None:
-        """etcd must not start where a node has served, unless it has data of its own there."""
+        """Where a node has served, etcd must not start, unless it has data of its own there."""
         has_served = READY in member.log()
         member.kill()
         if has_served and not Path(member.name, "member/snap/db").exists():
