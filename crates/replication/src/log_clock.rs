@@ -50,7 +50,8 @@ mod tests {
     fn it_follows_the_system_unless_the_log_is_ahead() {
         let start = SystemTime::now();
         let mut clock = LogClock::new(start - Duration::from_secs(1));
-        assert!((start..=start + LEAD_MAX).contains(&clock.now()));
+        let shown = clock.now();
+        assert!((start..=SystemTime::now()).contains(&shown));
 
         let ahead = start + 100 * LEAD_MAX;
         let pause = Duration::from_millis(5);

@@ -460,11 +460,16 @@ fn only_althing_etcd_adopts_a_restored_member_folder() {
         // Only the mark tells the last restore from the one that was imported.
         for cluster in [&mut native, &mut import_and_start(&file, 1), &mut in_place] {
             tools.script(&cluster.endpoints(), &["put key 2"]);
+            crate::identity::common_identity(cluster);
             cluster.servers[0].kill();
             let server = &cluster.servers[0];
+            // Otherwise the restore would replace the node's files too.
+            if server.files().exists() {
+                lay_out_as_released(server);
+            }
             restore_member(&server.data);
             let command = althing_as_etcd(server, &cluster.servers);
-            assert!(!server.run_until_exit().status.success());
+            assert_eq!(server.run_until_exit().status.code(), Some(11));
             let mut node = server.node(command);
             node.start();
             server.wait_until_ready();
