@@ -2,7 +2,7 @@
 # To try it: docker run -p 127.0.0.1:2379:2379 -e ALTHING_LISTEN_CLIENT=0.0.0.0:2379 \
 #   -e ALTHING_ADVERTISE_CLIENT=127.0.0.1:2379 -e ALTHING_INSECURE=true althing
 # With `--target etcd`, the image starts as etcd's does.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /althing
 COPY . .
 RUN cargo build --profile dist --locked -p althing-cli

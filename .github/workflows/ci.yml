@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 90
     container:
       # The tests install Debian's servers, mount small disks and create network namespaces.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5

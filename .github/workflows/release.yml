@@ -11,7 +11,7 @@ jobs:
   tag:
     runs-on: ubuntu-latest
     timeout-minutes: 30
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5

@@ -45,14 +45,13 @@ impl Certificates {
             .identity(Identity::from_pem(own.pem(), key.serialize_pem()));
         let mut roots = RootCertStore::empty();
         roots.add(authority.der().clone())?;
-        let mut config =
-            ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-                .with_safe_default_protocol_versions()?
-                .with_root_certificates(roots)
-                .with_client_auth_cert(
-                    vec![own.der().clone()],
-                    PrivateKeyDer::Pkcs8(key.serialize_der().into()),
-                )?;
+        let mut config = ClientConfig::builder_with_provider(althing_tls::provider())
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_client_auth_cert(
+                vec![own.der().clone()],
+                PrivateKeyDer::Pkcs8(key.serialize_der().into()),
+            )?;
         config.alpn_protocols = vec![b"h2".into()];
         Ok(Self { folder, for_channels, for_sockets: config.into() })
     }

@@ -22,10 +22,9 @@ const SAMPLE_LOG_COMMITS: u64 = 24;
 pub fn log(bytes: &[u8]) {
     let (disk, written) = cached_sample_log();
     let disk = disk.deep_copy();
-    let damages = bytes.chunks_exact(5);
+    let (damages, _) = bytes.as_chunks::<5>();
     let is_one_byte = damages.len() == 1 && bytes[4].is_multiple_of(2) && bytes[4] != 254;
-    for damage in damages {
-        let &[file, high, low, flip, how] = damage else { unreachable!("chunks have five bytes") };
+    for &[file, high, low, flip, how] in damages {
         let offset = usize::from(u16::from_be_bytes([high, low]));
         disk.damage(file.into(), |bytes| {
             let length = if how.is_multiple_of(2) { 1 } else { 8 };

@@ -42,7 +42,7 @@ impl Client {
         let engine = open(&mut options).await?;
 
         let guarantees = engine.guarantees();
-        let accepted = Some(accepted).filter(|_| !options.only_looks());
+        let accepted = (!options.only_looks()).then_some(accepted);
         check_weaknesses(&guarantees.engine, &guarantees.weaknesses, accepted.as_deref())?;
         Ok(Self::new(engine, Some(url), accepted))
     }

@@ -37,7 +37,7 @@ impl SpaceAlarm {
     pub(crate) fn clear_if_space_freed(&self, size: u64) {
         let clear = |limit| (size < limit).then_some(CLEARED);
         // An error means that the alarm stays.
-        let _ = self.limit.fetch_update(Ordering::Relaxed, Ordering::Relaxed, clear);
+        let _ = self.limit.try_update(Ordering::Relaxed, Ordering::Relaxed, clear);
     }
 
     pub(crate) fn clear(&self) {

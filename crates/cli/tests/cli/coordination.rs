@@ -244,7 +244,7 @@ async fn lock(locker: usize, channels: Channels, shared: Arc<Shared>) {
             let channels = channels.clone();
             let until = Arc::clone(&until);
             tokio::spawn(async move {
-                for turn in turn.. {
+                for turn in turn..=usize::MAX {
                     if let Some(later) = keep_alive(&channels, turn, lease).await {
                         *until.lock().expect("no panic") = later;
                     }

@@ -257,8 +257,7 @@ async fn reservations_are_confirmed_or_cancelled_over_http() {
     let coordinator = coordinator(folder.path(), &engine, 0);
     let base = format!("http://{}/v1/transactions", coordinator.address());
 
-    // rustls needs an explicit provider if several are linked.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    althing_tls::ensure_default_provider();
     let client = reqwest::Client::new();
     let ask = async |path: &str, body: Value| {
         let send = async || client.post(format!("{base}{path}")).json(&body).send().await;

@@ -50,8 +50,7 @@ impl History {
         let activity = self.active_periods();
         // The number of stored values that the line has yet to repeat. It is `None` once a new row
         // has come before them.
-        let mut awaited =
-            Some(values.values().sum::<u64>()).filter(|_| !are_words || self.has_finished);
+        let mut awaited = (!are_words || self.has_finished).then(|| values.values().sum::<u64>());
 
         move |row| {
             let is_named_after_input = |value: &Vec<u8>| {

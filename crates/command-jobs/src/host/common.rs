@@ -25,7 +25,7 @@ impl CommonFiles {
         for entry in WalkDir::new(&root).min_depth(1).sort_by_file_name() {
             let entry = entry?;
             let inner = entry.path().strip_prefix(&root).map_err(io::Error::other)?;
-            entries.push((inner.to_owned(), entry.metadata()?));
+            entries.push((inner.to_owned(), entry.path().symlink_metadata()?));
         }
         Ok(Self { root, entries })
     }

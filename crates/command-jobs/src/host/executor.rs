@@ -379,7 +379,7 @@ impl Executor {
         let count = |count: u32| {
             Some(if code == Some(EXIT_CODE_NOT_FOUND) { count.saturating_add(1) } else { u32::MAX })
         };
-        let before = self.not_found.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count);
+        let before = self.not_found.try_update(Ordering::Relaxed, Ordering::Relaxed, count);
         code == Some(EXIT_CODE_NOT_FOUND)
             && before.is_ok_and(|count| (PROGRAM_NOT_FOUND_MAX..u32::MAX).contains(&count))
     }

@@ -13,7 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use althing_process::blocking;
 use serde::{Deserialize, Serialize};
-use walkdir::WalkDir;
+use walkdir::{DirEntry, WalkDir};
 
 use super::wire::{self, CHUNK_BYTES, WireReader, WireWriter};
 use crate::stored::Text;
@@ -135,7 +135,7 @@ async fn send_root(
             path.strip_prefix(folder).unwrap_or(path)
         ))
     };
-    let is_wanted = |entry: &walkdir::DirEntry| !is_staging(entry.file_name());
+    let is_wanted = |entry: &DirEntry| !is_staging(entry.file_name());
     let mut walk = WalkDir::new(&start).follow_links(true).into_iter().filter_entry(is_wanted);
 
     loop {
@@ -170,7 +170,7 @@ async fn send_root(
     }
 }
 
-fn open(entry: walkdir::Result<walkdir::DirEntry>) -> (PathBuf, io::Result<(File, Metadata)>) {
+fn open(entry: Result<DirEntry, walkdir::Error>) -> (PathBuf, io::Result<(File, Metadata)>) {
     match entry {
         Ok(entry) if entry.file_type().is_file() || entry.file_type().is_dir() => {
             let opened = File::open(entry.path())

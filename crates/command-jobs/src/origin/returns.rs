@@ -221,8 +221,9 @@ fn claim_destinations(
         let target =
             PathBuf::from_iter(path.iter().chain(entry.path().iter().skip(place.iter().count())));
         let is_folder = entry.file_type().is_dir();
+        let kind = entry.path().symlink_metadata()?.file_type();
         match target.metadata() {
-            Ok(found) if found.file_type() == entry.file_type() => {}
+            Ok(found) if found.file_type() == kind => {}
             Ok(_) => {
                 return Err(io::Error::other(format!("{target:?} is another kind of file here")));
             }

@@ -13,6 +13,7 @@ use althing_process::blocking;
 use althing_share::share::Selection;
 use althing_share::share::stream::{Receiver, Sender};
 use tokio::io::{AsyncRead, AsyncWrite};
+use walkdir::os::unix::PermissionsExt as _;
 use walkdir::{DirEntry, WalkDir};
 
 use crate::link::tree::{STAGING_PREFIX, is_staging, mode_of_copy};

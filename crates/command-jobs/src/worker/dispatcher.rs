@@ -1,5 +1,7 @@
 //! Takes one task from its claim to its result, wherever its command runs.
 
+#![expect(clippy::result_large_err, reason = "a failed task has an output, as a finished one has")]
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;

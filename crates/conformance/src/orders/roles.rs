@@ -118,7 +118,7 @@ async fn produce(task: &Task) -> Result<Infallible, Failure> {
 async fn relay(task: &Task) -> Result<Infallible, Failure> {
     let broker = Althing::connect(&task.broker).await?;
     let relay = Outbox::open(&task.database).await?.relay(&broker).await?;
-    Ok(relay.lease(LEASE).run().await)
+    relay.lease(LEASE).run().await
 }
 
 /// Records one e-mail for each message.

@@ -69,7 +69,7 @@ pub(super) async fn page(view: &View) -> Markup {
                 t!(view, "Consumers get no messages. Sending goes on.", "消费者不会收到消息，发送不受影响。")))
         }
         (figures(view, group))
-        (tools(view, group, Some(tab).filter(|_| group.can_peek).or(chosen)))
+        (tools(view, group, group.can_peek.then_some(tab).or(chosen)))
         (listing)
         (command.footer(view))
     }

@@ -353,8 +353,8 @@ fn child_for(children: &[Subtree], key: &Key) -> usize {
 /// The probes of a scan overlap in time, and those of a binary search wait for each other.
 fn count_leading<T>(items: &[T], holds: impl Fn(&T) -> bool) -> usize {
     const STRIDE: usize = 6;
-    let groups = items.chunks_exact(STRIDE).take_while(|group| holds(&group[STRIDE - 1])).count();
-    let start = groups * STRIDE;
+    let (groups, _) = items.as_chunks::<STRIDE>();
+    let start = groups.iter().take_while(|[.., last]| holds(last)).count() * STRIDE;
     start + items[start..].iter().take(STRIDE - 1).take_while(|item| holds(item)).count()
 }
 

@@ -52,7 +52,7 @@ impl MemoryBudget {
 
     fn take_if_available_at_least(&self, available_min: i64, bytes: usize) -> bool {
         let take = |available: i64| (available >= available_min).then(|| available - bytes as i64);
-        self.available.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+        self.available.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
     pub(super) fn release(&self, bytes: usize) {

@@ -43,9 +43,9 @@ pub fn first_section<T: PemObject>(file: &[u8]) -> Result<T, PemError> {
 /// a random secret can start with the same two bytes.
 pub fn is_utf16(file: &[u8]) -> bool {
     let Some(start) = file.get(2..18) else { return false };
-    let pairs = || start.chunks_exact(2);
-    pairs().all(|pair| matches!(pair, [1..=127, 0]))
-        || pairs().all(|pair| matches!(pair, [0, 1..=127]))
+    let (pairs, _) = start.as_chunks::<2>();
+    pairs.iter().all(|pair| matches!(pair, [1..=127, 0]))
+        || pairs.iter().all(|pair| matches!(pair, [0, 1..=127]))
 }
 
 /// Returns the path to show in an error. Users sometimes pass the key instead of its file name.

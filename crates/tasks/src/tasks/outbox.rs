@@ -64,12 +64,12 @@ impl Tasks {
 
     #[compile_once]
     async fn relay_from_outbox(&self) -> Infallible {
-        let Ok(outbox) = Outbox::of(&self.client).await else { return pending().await };
+        let Ok(outbox) = Outbox::of(&self.client).await else { pending().await };
         let mut backoff = OUTBOX_SEARCH_PAUSES;
         let mut has_warned = false;
         loop {
             match outbox.relay_of_queue(&self.client, &self.name).await {
-                Ok(Some(relay)) => return relay.run().await,
+                Ok(Some(relay)) => relay.run().await,
                 Ok(None) => {}
                 Err(error) if error.kind() == ErrorKind::Denied && !has_warned => {
                     logging::warn!(%error, "cannot relay the tasks that transactions send");

@@ -429,7 +429,7 @@ impl JobSource {
 
             // Waiting for a task without a slot lets other jobs use it. All slots stay reserved for
             // a while, or another job would take them before the task that needs them returns.
-            let reserved = Some(slots.acquire(wanted).await).filter(|_| wanted > 1);
+            let reserved = (wanted > 1).then_some(slots.acquire(wanted).await);
             let limit = if reserved.is_some() { SLOT_RESERVATION_TIME } else { Duration::MAX };
             let Ok(delivery) = timeout(limit, self.receive(partition)).await else {
                 wanted = 1;

@@ -330,7 +330,7 @@ impl Membership {
     #[compile_once]
     pub(crate) async fn stay_listed(&self) -> Infallible {
         if !self.worker.is_listed {
-            return pending().await;
+            pending::<!>().await;
         }
 
         let section = self.publisher.section;
@@ -347,7 +347,7 @@ impl Membership {
                     never = self.obey_drain_requests(guard) => match never {},
                 },
                 (Err(error), _) if error.kind() == ErrorKind::Unsupported => {
-                    return pending().await;
+                    pending::<!>().await;
                 }
                 (joined, _) => {
                     log_failure(joined);

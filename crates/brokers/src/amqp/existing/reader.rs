@@ -121,7 +121,7 @@ impl Task {
             self.holdings.report(Err(error));
             backoff.pause().await;
             if self.holdings.is_closed() {
-                return std::future::pending().await;
+                std::future::pending::<!>().await;
             }
         }
     }
@@ -194,7 +194,7 @@ impl Task {
                     // This round trip ensures that the broker has handled the acknowledgements.
                     self.consumers(session).await?;
                     session.drained.notify_one();
-                    return std::future::pending().await;
+                    std::future::pending::<!>().await;
                 }
                 first = deliveries.next() => {
                     let more = std::iter::from_fn(|| deliveries.next().now_or_never()?);

@@ -42,7 +42,7 @@ impl KeyArguments {
     pub(super) async fn follow(&self, node: &Gossip) -> Infallible {
         // A pipe can be read only once.
         let Some(path) = self.key_file.as_ref().filter(|it| it.is_file()) else {
-            return std::future::pending().await;
+            std::future::pending().await
         };
         let mut before = None;
         loop {

@@ -34,7 +34,7 @@ async fn the_api_takes_a_token_over_tls_and_calls_only_its_targets() {
     let _silent = std::net::TcpStream::connect(("127.0.0.1", server.port)).expect("it listens");
 
     // Another test may have installed it.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    althing_tls::ensure_default_provider();
     let trusted = reqwest::Certificate::from_pem(chain.as_bytes()).expect("a certificate");
     let client =
         reqwest::Client::builder().no_proxy().tls_certs_only([trusted]).build().expect("a client");

@@ -82,8 +82,7 @@ impl Cluster {
         let mut links = Vec::new();
         for from in 0..count {
             let mut members = Vec::new();
-            for to in 0..count {
-                let server = &cluster.servers[to];
+            for (to, server) in cluster.servers.iter().enumerate() {
                 let mut address = format!("127.0.0.1:{}", server.peer);
                 if from != to {
                     let link = Link::open(from, to, address).await;

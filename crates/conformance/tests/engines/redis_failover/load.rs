@@ -122,7 +122,7 @@ async fn hold(althing: Althing, record: Arc<Mutex<Record>>) {
 }
 
 async fn produce(althing: Althing, record: Arc<Mutex<Record>>) {
-    for number in 0.. {
+    for number in 0..=u64::MAX {
         for name in QUEUES {
             send(&althing.queue(name), number).await;
         }

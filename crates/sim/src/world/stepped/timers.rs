@@ -42,7 +42,7 @@ impl<P: Protocol<Replica = Machine<R>>, R: Rules> Cluster<P> {
         let replica = self.replica(node).filter(|_| self.timers == Timers::Random)?;
         let due = self.world.nodes[node].clock.simulated_time_at(replica.wake_at());
         let due = due.max(self.next_tick(node).map_or(due, |(_, at)| at));
-        Some(due).filter(|_| !self.leads(node) && due != Time::NEVER)
+        (!self.leads(node) && due != Time::NEVER).then_some(due)
     }
 
     /// Sets a node's clock forward to the end of its election timeout.
