@@ -1,4 +1,4 @@
-//! Checks macOS and Arm Linux from an x86-64 Linux machine. The tools go into the target folder.
+//! Checks macOS and Arm Linux from an x86-64 Linux machine. Other tools than Rust go into the target folder.
 
 use std::env::consts::{ARCH, OS};
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::command::{succeeds, target_dir, without_package_variables};
+use crate::command::{run_quietly, succeeds, target_dir};
 use crate::cost::timed;
 use crate::install::from_conda;
 use crate::python::{self, GLIBC};
@@ -14,8 +14,6 @@ use crate::python::{self, GLIBC};
 const MACOS: &str = "aarch64-apple-darwin";
 const ARM_LINUX: &str = "aarch64-unknown-linux-gnu";
 
-/// A toolchain of its own leaves rustup's as it is. Arm's standard library is built from source.
-const RUST: [&str; 3] = ["rust=1.96.0", "rust-src=1.96.0", "rust-std-aarch64-apple-darwin=1.96.0"];
 /// The emulator, and the C library of the programs that it runs.
 const QEMU: [&str; 2] = ["qemu-execve-aarch64=10.2", "sysroot_linux-aarch64=2.39"];
 
@@ -33,6 +31,10 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
         OS == "linux" && ARCH == "x86_64",
         "the tools of this task need x86-64 Linux; on this machine, run `cargo test`"
     );
+    let mut rustup = Command::new("rustup");
+    rustup.args(["target", "add", MACOS, ARM_LINUX]).current_dir(root);
+    run_quietly(&mut rustup).context("cannot add Rust's targets for the other platforms")?;
+
     let steps: [(&str, Step); 3] = [
         ("mypy for macOS", |root| python::check_types_for(root, "darwin")),
         ("clippy for macOS", lint_for_macos),
@@ -67,12 +69,11 @@ fn test_on_arm_linux(root: &Path) -> Result<bool> {
     let mut has_passed = true;
     for tests in EMULATED {
         let mut test = cross_cargo(root, "test", &format!("{ARM_LINUX}.2.{GLIBC}"))?;
-        test.env("RUSTC_BOOTSTRAP", "1").arg("-Zbuild-std");
         test.env("QEMU_LD_PREFIX", qemu.join("aarch64-conda-linux-gnu/sysroot"));
         // With this, a program that a test starts is emulated too.
         test.env("QEMU_EXECVE", &emulator);
         test.args(["--config", &runner, "--no-fail-fast"]).args(tests.split(' '));
-        // An unoptimized standard library is too slow in the emulator.
+        // Unoptimized code is too slow in the emulator.
         test.arg("--release").env("CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS", "true");
         test.env("CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS", "true");
         // That test starts this machine's rustc, which the emulator cannot run.
@@ -84,17 +85,11 @@ fn test_on_arm_linux(root: &Path) -> Result<bool> {
 
 /// Returns a command of cargo for `target`, with Zig as the C compiler and the linker.
 fn cross_cargo(root: &Path, subcommand: &str, target: &str) -> Result<Command> {
-    let rust = target_dir(root).join("tools/rust");
-    from_conda(&rust, &RUST).context("cannot install Rust for the other platforms")?;
     let zig = python::install_zig(root)?;
-    let inherited = std::env::var_os("PATH").unwrap_or_default();
-    let own = [rust.join("bin"), zig.join("bin")];
-    let path = std::env::join_paths(own.into_iter().chain(std::env::split_paths(&inherited)))?;
-    // Another compiler would discard what the ordinary builds have in the target folder.
+    // Another C compiler would discard what the ordinary builds have in the target folder.
     let output = target_dir(root).join("platforms");
 
-    let mut cargo = without_package_variables(Command::new(zig.join("bin/cargo-zigbuild")));
-    cargo.current_dir(root).env("PATH", path).env("CARGO", rust.join("bin/cargo"));
+    let mut cargo = python::tool(root, &zig, "cargo-zigbuild");
     cargo.env("CARGO_ZIGBUILD_CACHE_DIR", output.join("zig"));
     cargo.env("ZIG_GLOBAL_CACHE_DIR", output.join("zig")).env("CARGO_TARGET_DIR", output);
     cargo.args([subcommand, "--quiet", "--locked", "--target", target]);
