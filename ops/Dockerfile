@@ -7,7 +7,7 @@ WORKDIR /althing
 COPY . .
 RUN cargo build --profile dist --locked -p althing-cli
 
-FROM golang:1.26-bookworm AS tools
+FROM golang:1.27-bookworm AS tools
 WORKDIR /tools
 ENV CGO_ENABLED=0
 # `go install` refuses these modules, because they have `replace` directives.

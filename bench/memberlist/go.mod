@@ -1,6 +1,6 @@
 module memberlist
 
-go 1.26.8
+go 1.27.0
 
 require github.com/hashicorp/memberlist v0.7.0
 

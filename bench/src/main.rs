@@ -98,7 +98,7 @@ Example: cargo run --release -p althing-bench --features queues -- delivery --en
     #[command(after_help = "\
 Example: cargo run --release -p althing-bench --features queues -- topic --partitions 12")]
     Topic(queues::topic::Options),
-    /// Compare queues on PostgreSQL with River, apalis and graphile-worker; needs Go and Node.js 22
+    /// Compare queues on PostgreSQL with River, apalis and graphile-worker; needs Go and Node.js 26
     #[cfg(feature = "queues")]
     #[command(after_help = "\
 Example: cargo run --release -p althing-bench --features queues -- queue-peers")]

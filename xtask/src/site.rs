@@ -12,7 +12,7 @@ use crate::python::{self, RUFF};
 use crate::{features, lab};
 
 /// The generator, its reader of Python's API, and the formatter of the signatures.
-const TOOLS: [&str; 3] = ["mkdocstrings-python==2.0.12", RUFF, "zensical==0.1.6"];
+const TOOLS: [&str; 3] = ["mkdocstrings-python==2.0.12", RUFF, "zensical==0.1.9"];
 
 /// Builds the whole site, and prints its folder.
 pub(crate) fn run(root: &Path) -> Result<bool> {

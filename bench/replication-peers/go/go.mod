@@ -1,12 +1,12 @@
 module counters
 
-go 1.26.8
+go 1.27.0
 
 require (
 	github.com/hashicorp/raft v1.7.2
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
 	github.com/lni/dragonboat/v3 v3.3.8
-	go.etcd.io/bbolt v1.5.0
+	go.etcd.io/bbolt v1.5.1
 )
 
 require (

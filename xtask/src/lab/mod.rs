@@ -15,8 +15,8 @@ use crate::install::from_npm;
 
 /// The npm packages that bundle, check and test the page and the console.
 const TOOLS: [&str; 6] = [
-    "@biomejs/biome@2.6.11",
-    "axe-core@4.14.1",
+    "@biomejs/biome@2.6.13",
+    "axe-core@4.14.2",
     "esbuild@0.28.2",
     "idiomorph@0.8.0",
     "playwright-core@1.66.1",
