@@ -9,7 +9,6 @@ import re
 import shutil
 import sys
 from pathlib import Path
-from typing import TypeAlias
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
@@ -22,7 +21,7 @@ BLOCK = re.compile(r"(?ms)(^ *```.*?^ *```$)")
 NUMBERED = re.compile(r"(?m)^\d\. .*\n(?:\n*   .*\n)+")
 UNSEARCHED = "---\nsearch:\n  exclude: true\n---\n\n"
 
-Entry: TypeAlias = tuple[str, "str | list[Entry]"]
+type Entry = tuple[str, str | list[Entry]]
 """A title, and its page or its entries."""
 
 

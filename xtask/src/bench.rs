@@ -40,10 +40,10 @@ const NEEDS: [&str; 9] =
 const RIVALS: [&str; 9] = [
     "celery==5.7.0",
     "cloudpickle==3.1.3",
-    "dask[distributed]==2026.11.0",
+    "dask[distributed]==2027.1.0",
     "dramatiq==2.2.1",
     "loky==3.7.0",
-    "numpy==2.4.6",
+    "numpy==2.6.0",
     "ray==2.61.0",
     "redis==8.2.1",
     "rq==3.1.0",

@@ -15,7 +15,7 @@ use crate::notices;
 const TOOLS: [&str; 32] = [
     "celery==5.7.0",
     "cloudpickle==3.1.3",
-    "django==5.2.20",
+    "django==6.1.4",
     "django-tasks==0.12.0",
     "eventlet==0.41.4",
     "gevent==26.9.0",
@@ -26,7 +26,7 @@ const TOOLS: [&str; 32] = [
     "joblib==1.6.0",
     "jupyter-client==8.10.0",
     "mypy==2.5.0",
-    "numpy==2.4.6",
+    "numpy==2.6.0",
     "opentelemetry-sdk==1.46.2",
     "pandas==3.1.2",
     "pexpect==4.9.0",
@@ -38,11 +38,11 @@ const TOOLS: [&str; 32] = [
     "pytest-timeout==2.4.0",
     "redis==8.2.1",
     RUFF,
-    "scikit-learn==1.9.1",
+    "scikit-learn==1.10.0",
     "sentry-sdk==3.1.0",
-    "sqlalchemy==2.1.10",
+    "sqlalchemy==2.1.11",
     "tqdm==4.70.2",
-    "types-pexpect==4.9.0.20261205",
+    "types-pexpect==4.9.0.20261226",
     "uwsgi==2.0.31",
     "watchfiles==1.3.0",
 ];
@@ -52,7 +52,7 @@ const HATCHLING: &str = "hatchling==1.33.0";
 const HATCHLING_WITHOUT_COMPRESSION: &str = "import sys, zlib, hatchling.cli; \
     zlib.Z_DEFAULT_COMPRESSION = 0; sys.exit(hatchling.cli.hatchling())";
 /// The packages that link against an older glibc than the one of this machine.
-const RELEASE_TOOLS: [&str; 2] = ["cargo-zigbuild==0.24.1", "ziglang==0.17.1"];
+const RELEASE_TOOLS: [&str; 2] = ["cargo-zigbuild==0.25.1", "ziglang==0.17.1"];
 
 /// The minor version of the oldest glibc on which a release runs.
 pub(crate) const GLIBC: u32 = 28;

@@ -10,7 +10,10 @@ runs:
         cache: false
     - uses: actions/setup-node@v5
       with:
-        node-version: 22
+        node-version: 26
+    - uses: actions/setup-python@v6
+      with:
+        python-version-file: .python-version
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none

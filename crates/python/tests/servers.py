@@ -33,7 +33,7 @@ def folder_of(server: str) -> Path:
 def is_up(url: str) -> bool:
     try:
         althing.connect(url).close()
-    except (althing.Unreachable, althing.ServerError, althing.Unknown):
+    except althing.Unreachable, althing.ServerError, althing.Unknown:
         return False
     return True
 

@@ -14,11 +14,9 @@ from concurrent.futures import Future
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from textwrap import dedent
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
-
-T = TypeVar("T")
 
 IS_SOAK = "ALTHING_SOAK" in os.environ
 TIMEOUT = 60
@@ -37,7 +35,7 @@ def eventually(condition: Callable[[], object], seconds: float = TIMEOUT) -> Non
         time.sleep(0.01)
 
 
-def in_thread(function: Callable[..., T], *args: object) -> Future[T]:
+def in_thread[T](function: Callable[..., T], *args: object) -> Future[T]:
     future: Future[T] = Future()
 
     def run() -> None:
@@ -97,7 +95,7 @@ def script(source: str, url: str, name: str) -> AbstractContextManager[subproces
     """Runs Python code that has `althing`, `aio`, `asyncio`, `os`, `sys`, `url` and `name`."""
     start = "import althing, asyncio, os, sys; from althing import aio; url, name = sys.argv[1:]\n"
     pipes: dict[str, Any] = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
-    # Since 3.12, Python warns of each fork beside another thread.
+    # Python warns of each fork beside another thread.
     options = ["-u", "-X", "dev", "-W", "ignore:This process (pid=:DeprecationWarning"]
     command = [sys.executable, *options, "-c", start + dedent(source), url, name]
     return running(command, cwd=TESTS, **pipes)

@@ -13,10 +13,7 @@ from applications import notes, run, save, worker
 pytestmark = pytest.mark.usefixtures("project")
 
 DJANGO_TASK = """
-try:
-    from django.tasks import task
-except ImportError:
-    from django_tasks import task
+from django.tasks import task
 def note(*words):
     with open("notes", "a") as file:
         print(*words, file=file)
@@ -53,18 +50,16 @@ def database(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) ->
             yield SQLITE | ({"NAME": "other.db"} if request.param == "apart" else {})
 
 
+@pytest.mark.parametrize("package", ["django.tasks", "django_tasks"])
 def test_a_project_for_djangos_tasks_changes_only_its_settings(
-    monkeypatch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch, package: str
 ) -> None:
     settings = """
         INSTALLED_APPS = ["shop"]
         TASKS = {"default": {"BACKEND": "althing.django.Backend", "QUEUES": ["default", "mail"]}}
     """
-    source = """
-        try:
-            from django.tasks import task
-        except ImportError:
-            from django_tasks import task
+    source = f"""
+        from {package} import task
         @task(priority=2, queue_name="mail", takes_context=True)
         def mail(context, to):
             return context.attempt, to

@@ -89,8 +89,7 @@ def test_an_annotation_can_name_what_only_a_type_checker_imports(tmp_path: Path)
             return sum(amounts)
         print(total.submit([1, 2]).result())
     """
-    (tmp_path / "althing").symlink_to(Path(althing.__file__).parent)
-    command = [str(servers.folder_of("python314") / "python"), "-B", "-c", source]
+    command = [sys.executable, "-B", "-c", source]
     assert subprocess.check_output(command, cwd=tmp_path, timeout=TIMEOUT) == b"3\n"
 
 

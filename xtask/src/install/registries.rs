@@ -6,10 +6,11 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::{apt, install_once};
+use super::install_once;
 use crate::command::run_quietly;
 
-const MAVEN_GOAL: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
+const MAVEN_GOAL: &str =
+    "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies";
 
 pub(crate) fn from_conda(folder: &Path, packages: &[&str]) -> Result<()> {
     let mut create = Command::new("micromamba");
@@ -22,12 +23,7 @@ pub(crate) fn from_conda(folder: &Path, packages: &[&str]) -> Result<()> {
 /// Makes `folder` a virtual environment.
 pub(crate) fn from_pypi(folder: &Path, packages: &[&str]) -> Result<()> {
     install_once(folder, packages, || {
-        let create = |python| run_quietly(Command::new(python).args(["-m", "venv"]).arg(folder));
-        if create("python3").is_err() {
-            // Debian ships `venv` as a separate package, and the headers that uWSGI needs too.
-            apt::install(&["python3-venv", "python3-dev"])?;
-            create("/usr/bin/python3")?;
-        }
+        run_quietly(Command::new("python3").args(["-m", "venv"]).arg(folder))?;
         let mut pip = Command::new(folder.join("bin/pip"));
         run_quietly(pip.args(["install", "--quiet", "--disable-pip-version-check"]).args(packages))
     })

@@ -15,7 +15,7 @@ use crate::cost::timed;
 use crate::{python, size};
 
 /// The needs of some of these tests. `crates/python/tests/servers.py` skips those that lack one.
-pub(super) const SERVERS: [&str; 13] = [
+pub(super) const SERVERS: [&str; 12] = [
     "curl",
     "etcdctl",
     "mariadb",
@@ -23,7 +23,6 @@ pub(super) const SERVERS: [&str; 13] = [
     "nodejs",
     "postgres",
     "pyright",
-    "python314",
     "rabbitmq",
     "redis",
     "slurm",
@@ -47,7 +46,7 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
         }
     })?;
 
-    // An ordinary run has the system's Python, which is as a rule the oldest that is supported.
+    // An ordinary run has the Python of `.python-version`, which is the oldest that is supported.
     let newest = tempfile::tempdir().context("cannot create a temporary folder")?;
     let tools = if is_soak {
         let environment = newest.path().join("python");

@@ -156,7 +156,7 @@ class Member(Pod):
         request = self.spec["containers"][0][f"{probe}Probe"]["httpGet"]
         try:
             self.get(request["port"], request["path"])
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return False
         return True
 

@@ -12,9 +12,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
-T = TypeVar("T")
 ROOT = Path("/srv")
 OPS = Path(__file__).resolve().parents[4] / "ops"
 HUB = "10.77.0.1"
@@ -80,7 +78,7 @@ def run(line: str, *words: str, feed: str = "") -> str:
     return done.stdout
 
 
-def eventually(what: str, is_so: Callable[[], T]) -> T:
+def eventually[T](what: str, is_so: Callable[[], T]) -> T:
     """Waits for a true result. A failed command or request counts as false."""
     end = time.monotonic() + PATIENCE
     failure = None

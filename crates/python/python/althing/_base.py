@@ -15,15 +15,13 @@ import warnings
 import weakref
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from . import _althing
 from ._green import is_timeout, spawned_greenlet
 from ._url import DatabaseUrl, engine_url
 from .errors import Aborted, InvalidInput, Lost, NotHeld
 from .records import Duration, Message
-
-T = TypeVar("T")
 
 log = logging.getLogger("althing")
 
@@ -218,9 +216,6 @@ class GuardBase:
         return f"<Guard of {self._name!r} with token {self.token}>"
 
 
-G = TypeVar("G", bound=GuardBase)
-
-
 class Waits:
     """The running waits of one object, which any thread can cancel."""
 
@@ -242,7 +237,7 @@ class Waits:
             call.cancel()
 
 
-class LockBase(Generic[G]):
+class LockBase[G: GuardBase]:
     """The guards that threads or tasks have acquired through one lock object."""
 
     def __init__(
@@ -468,7 +463,7 @@ def _body(value: Any) -> bytes:
     return encode(value if is_raw else json.dumps(value, allow_nan=False))
 
 
-def iterate(stream: _althing.Stream[T], _owner: object, batch: int = 1) -> Iterator[T]:
+def iterate[T](stream: _althing.Stream[T], _owner: object, batch: int = 1) -> Iterator[T]:
     """Yields the items of a stream, and keeps its owner, such as a session, open meanwhile."""
     while items := stream.next(batch).wait():
         while items:

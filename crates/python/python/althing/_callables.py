@@ -5,11 +5,9 @@ import inspect
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncContextDecorator, ContextDecorator
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from .errors import InvalidInput
-
-T = TypeVar("T")
 
 _COROUTINE = (
     "an `async def`, so a call does not run it "
@@ -31,7 +29,7 @@ def refuse_generator(function: Callable[..., object]) -> None:
         raise InvalidInput(f"{function!r} is {_GENERATOR}")
 
 
-def finished(result: T) -> T:
+def finished[T](result: T) -> T:
     """Returns the result of a call, unless it shows that a wrapper has hidden such a function."""
     if inspect.iscoroutine(result):
         result.close()
@@ -45,7 +43,7 @@ def finished(result: T) -> T:
     return result
 
 
-def completed(result: T) -> T:
+def completed[T](result: T) -> T:
     """Returns the result of a holder's function, unless it is work that would run afterwards."""
     if asyncio.isfuture(result) and result.done():
         return result
@@ -61,7 +59,7 @@ def completed(result: T) -> T:
     )
 
 
-def awaitable(result: Awaitable[T]) -> Awaitable[T]:
+def awaitable[T](result: Awaitable[T]) -> Awaitable[T]:
     """Returns the result of a call, unless it shows that the function is no `async def`."""
     if not inspect.isawaitable(result):
         finished(result)

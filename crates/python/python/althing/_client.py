@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Callable, Iterable
 from functools import wraps
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Self
 
 from . import _althing
 from ._base import Claim, ClientBase, Consuming, Session
@@ -17,9 +17,6 @@ from ._queue import Queue
 from ._share import Share
 from ._url import DatabaseUrl
 from .records import Duration
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 def connect(url: str | DatabaseUrl | None = None) -> "Client":
@@ -86,7 +83,7 @@ class Client(ClientBase):
         """Returns the election with this name, in which this client publishes `candidate`."""
         return Election(self._session, name, candidate, lease)
 
-    def elect(
+    def elect[**P, T](
         self, name: str, candidate: str | bytes | None = None, *, lease: Duration = 10
     ) -> Callable[[Callable[Concatenate[Guard, P], T]], Callable[P, T]]:
         """Returns a decorator. A call of the decorated function is `Election.lead` with it."""

@@ -5,13 +5,13 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from functools import partial
 from importlib import import_module
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from . import _althing
 from .errors import InvalidInput, Unsupported
 
-Statement: TypeAlias = tuple[str, list[object]]
-Build: TypeAlias = Callable[[_althing.Statements], Statement]
+type Statement = tuple[str, list[object]]
+type Build = Callable[[_althing.Statements], Statement]
 
 
 class Reply(NamedTuple):

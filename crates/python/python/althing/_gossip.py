@@ -4,14 +4,14 @@ import atexit
 import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from . import _althing
 from ._ring import Ring
 from .errors import InvalidInput
 from .records import Duration, GossipMember, Node
 
-Keys: TypeAlias = str | os.PathLike[str]
+type Keys = str | os.PathLike[str]
 
 # A node stays a member although the program has no reference to it.
 _joined: set[_althing.Gossip] = set()

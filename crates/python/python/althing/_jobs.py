@@ -9,7 +9,7 @@ from concurrent.futures import Executor, Future
 from contextlib import AbstractContextManager
 from itertools import repeat
 from types import TracebackType
-from typing import Any, Literal, ParamSpec, Self, TypeVar, cast
+from typing import Any, Literal, Self, cast
 
 from . import _althing
 from ._base import Session
@@ -24,9 +24,6 @@ from ._tenure import Tenure
 from ._worker import Worker
 from .errors import Error, InvalidInput
 from .records import Duration
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 Serializer = Literal["json", "pickle"]
 
@@ -81,7 +78,7 @@ class Jobs(Executor):
         if start:
             self._require_pickle("`initializer`")
 
-    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+    def submit[**P, T](self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Adds a call. If it fails, its future has `TaskFailed`, or with pickle its own exception.
 
         With pickle, a future among the arguments stands for its result.
@@ -93,7 +90,7 @@ class Jobs(Executor):
         """
         return self._submit(Request(fn, args, kwargs))
 
-    def map(
+    def map[T](
         self,
         fn: Callable[..., T],
         *iterables: Iterable[Any],
@@ -132,7 +129,7 @@ class Jobs(Executor):
         if self._run:
             self._run.cancel(ends_running=True)
 
-    def scatter(self, value: T) -> Future[T]:
+    def scatter[T](self, value: T) -> Future[T]:
         """Pickles a large value once. Its future is an argument that costs `submit` no time."""
         self._require_pickle("`scatter`")
         from ._pool.calls import PickledCalls

@@ -4,15 +4,12 @@ import threading
 from collections.abc import Callable
 from functools import wraps
 from types import TracebackType
-from typing import ParamSpec, Self, TypeVar
+from typing import Self
 
 from ._base import Claim, GuardBase, LockBase, Session, encode, unless_failing
 from ._callables import completed, finished, require_plain
 from .errors import Busy
 from .records import Duration, Member
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class Guard(GuardBase):
@@ -110,7 +107,7 @@ class Lock(LockBase[Guard]):
         with self._waits.track(call):
             return Guard(call.wait(), self._session, self.name)
 
-    def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
+    def __call__[**P, T](self, function: Callable[P, T]) -> Callable[P, T]:
         """Decorates a plain function, so that each call runs in a `with` block of this lock."""
         require_plain(function)
 

@@ -1,7 +1,7 @@
 """Elections, groups and barriers."""
 
 from collections.abc import Callable, Iterator
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Concatenate
 
 from . import _althing
 from ._base import Claim, Session, Waits, iterate, payload_or_name
@@ -9,9 +9,6 @@ from ._callables import completed, require_plain
 from ._locks import Guard
 from .errors import Lost
 from .records import Duration, Member
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class _Membership:
@@ -45,7 +42,7 @@ class Election(_Membership):
         """
         return self._hold(self._candidate, wait)
 
-    def run(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def run[**P, T](self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Campaigns, calls `function` once, and resigns.
 
         Raises:
@@ -56,7 +53,7 @@ class Election(_Membership):
         with self.campaign():
             return completed(function(*args, **kwargs))
 
-    def lead(
+    def lead[**P, T](
         self, function: Callable[Concatenate[Guard, P], T], /, *args: P.args, **kwargs: P.kwargs
     ) -> T:
         """Calls `function` with the guard while leading, and again after each new election.

@@ -7,12 +7,12 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace
-from typing import Any, Generic, NamedTuple
+from typing import Any, NamedTuple
 
 from redis.exceptions import LockError, LockNotOwnedError
 
 from . import _althing
-from ._base import Claim, G
+from ._base import Claim, GuardBase
 from ._redis_py import link_of
 from .errors import InvalidInput, Lost
 
@@ -20,7 +20,7 @@ from .errors import InvalidInput, Lost
 _RELEASE_SECONDS = 5
 
 
-class Held(NamedTuple, Generic[G]):
+class Held[G: GuardBase](NamedTuple):
     """One acquisition."""
 
     guard: G
@@ -45,7 +45,7 @@ class Wait:
             yield rest
 
 
-class RedisLockBase(Generic[G]):
+class RedisLockBase[G: GuardBase]:
     """The settings and the local state of a `redis_lock`."""
 
     _is_async: bool

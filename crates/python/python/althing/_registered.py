@@ -1,13 +1,11 @@
 """The types whose conversion the program has chosen."""
 
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ._names import class_name
 from ._values import PLAIN
 from .errors import InvalidInput
-
-T = TypeVar("T")
 
 
 class Conversion(NamedTuple):
@@ -17,7 +15,7 @@ class Conversion(NamedTuple):
     decode: Callable[[Any], object]
 
 
-def register_type(
+def register_type[T](
     kind: type[T],
     encode: Callable[[T], object],
     decode: Callable[[Any], T],

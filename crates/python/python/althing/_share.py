@@ -5,7 +5,7 @@ import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple, Self, TypeAlias
+from typing import NamedTuple, Self
 
 from . import _althing
 from ._base import Session, log
@@ -14,8 +14,8 @@ from ._pool.machines import address
 from .errors import Aborted, Busy, InvalidInput
 from .records import Duration, Progress
 
-OnProgress: TypeAlias = Callable[[Progress], object] | None
-Location: TypeAlias = str | os.PathLike[str]
+type OnProgress = Callable[[Progress], object] | None
+type Location = str | os.PathLike[str]
 
 PROGRESS_INTERVAL = 0.2
 

@@ -18,13 +18,13 @@ from importlib.util import resolve_name
 from itertools import islice
 from pathlib import Path
 from types import CodeType, FunctionType, MappingProxyType, ModuleType
-from typing import Any, TypeAlias
+from typing import Any
 
 from ._imports import imported_by, sources_of
 from ._source import globals_read
 from ._system import start_time
 
-Variables: TypeAlias = dict[str, Any]
+type Variables = dict[str, Any]
 
 # Each call carries a hash for each module. The nearest ones count.
 _MODULES_MAX = 32

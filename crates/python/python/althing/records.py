@@ -3,10 +3,11 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
-Duration: TypeAlias = float | timedelta
-Stage: TypeAlias = Literal["ready", "delayed", "leased", "dead"]
+# A `type` statement would hide these from `isinstance` and `get_args`.
+Duration = float | timedelta
+Stage = Literal["ready", "delayed", "leased", "dead"]
 
 
 class Member(NamedTuple):

@@ -53,12 +53,10 @@ pub const EVERYDAY: &[Need] = &[
     new("rabbitmq", "rabbitmq-server", Conda(&["rabbitmq-server=4.2"])),
     new("node-clients", "node_modules", Npm(&["etcd3@1.1.2"])).on(&["nodejs"]),
     new("pyright", "node_modules", Npm(&["pyright@1.1.414"])).on(&["nodejs"]),
-    // The first that evaluates annotations late.
-    new("python314", "python", Conda(&["python=3.14"])),
     new("python-clients", "python", PyPi(&PYTHON_CLIENTS)),
     new("etcd-3.7", "etcd", Go("v3.7.4", &ETCD_MODULES)),
     // A current NATS replicates its deliveries, unlike 2.10.
-    new("nats-current", "nats-server", Go("v2.15.1", &NATS_MODULES)),
+    new("nats-current", "nats-server", Go("v2.15.4", &NATS_MODULES)),
     new("lab", "lab.html", Lab).on(&["nodejs"]),
     new("ipv6", "", Machine(|| TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok())),
     // With `/proc`, GNU's tools and a current bash.
@@ -114,7 +112,7 @@ const KAFKA_3_9_ARTIFACTS: [&str; 3] = [
 const KUBERNETES_PACKAGES: [&str; 2] = ["kubernetes-server=1.34", "kubernetes-client=1.34"];
 const NATS_MODULES: [(&str, &str); 1] = [("nats-server", "github.com/nats-io/nats-server/v2")];
 const PYTHON_CLIENTS: [&str; 4] =
-    ["etcd3gw==2.7.0", "aetcd==1.0.0", "nats-py==2.17.0", "pika==1.5.2"];
+    ["etcd3gw==2.8.0", "aetcd==1.0.0", "nats-py==2.17.0", "pika==1.5.2"];
 /// The server leaves two libraries to its distribution.
 const ZOOKEEPER_3_9_ARTIFACTS: [&str; 3] = [
     "org.apache.zookeeper:zookeeper:3.9.4",

@@ -171,13 +171,14 @@ class _Bindings:
         listed = list(places)
         self._scopes = [scope for scope, _ in listed]
         self._names = [name for _, name in listed]
-        self._values = list(map(dict.get, self._scopes, self._names))
+        self._values = list(map(dict.get, self._scopes, self._names, strict=True))
         containers = (it for it in self._values if type(it) in (dict, list, set, tuple))
         self._containers = list(filter(is_plain, containers))
         self._contents = pickle.dumps(self._containers)
 
     def are_kept(self) -> bool:
-        if not all(map(operator.is_, map(dict.get, self._scopes, self._names), self._values)):
+        values = map(dict.get, self._scopes, self._names, strict=True)
+        if not all(map(operator.is_, values, self._values, strict=True)):
             return False
         try:
             return not self._containers or pickle.dumps(self._containers) == self._contents

@@ -66,7 +66,7 @@ class Explainer:
     def _changes(self, earlier: str, program: Snapshot) -> str:
         try:
             before = json.loads(self._file_of(earlier).read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return "a module, one of its variables, or the working folder"
 
         changed = sorted({name for name, _ in before.items() ^ program.parts.items()}, reverse=True)

@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from functools import wraps
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Self
 
 from .. import _althing
 from .._base import Claim, ClientBase, Consuming, Session
@@ -18,9 +18,6 @@ from ._locks import Guard, Lock, ReadWriteLock
 from ._members import Barrier, Election, Group
 from ._queue import Queue
 from ._share import Share
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 async def connect(url: str | DatabaseUrl | None = None) -> "Client":
@@ -64,7 +61,7 @@ class Client(ClientBase):
         """Returns the election with this name, in which this client publishes `candidate`."""
         return Election(self._session, name, candidate, lease)
 
-    def elect(
+    def elect[**P, T](
         self, name: str, candidate: str | bytes | None = None, *, lease: Duration = 10
     ) -> Callable[
         [Callable[Concatenate[Guard, P], Awaitable[T]]], Callable[P, Coroutine[Any, Any, T]]

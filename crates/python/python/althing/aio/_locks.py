@@ -5,16 +5,13 @@ import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from functools import wraps
 from types import TracebackType
-from typing import Any, ParamSpec, Self, TypeVar
+from typing import Any, Self
 
 from .._base import Claim, GuardBase, LockBase, Session, encode, unless_failing
 from .._callables import awaitable, completed, finished, refuse_generator
 from ..errors import Busy
 from ..records import Duration, Member
 from ._loop import wait
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 # Watching for a loss costs a request, so a block that ends within these seconds does without.
 _WATCH_DELAY = 0.05
@@ -118,7 +115,9 @@ class Lock(LockBase[Guard]):
         with self._waits.track(call):
             return Guard(await wait(call), self._session, self.name)
 
-    def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+    def __call__[**P, T](
+        self, function: Callable[P, Awaitable[T]]
+    ) -> Callable[P, Coroutine[Any, Any, T]]:
         """Decorates an `async def`, so that each call runs within `async with` of this lock."""
         refuse_generator(function)
 

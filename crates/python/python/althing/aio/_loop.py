@@ -4,11 +4,8 @@ import asyncio
 import itertools
 import weakref
 from collections.abc import AsyncIterator
-from typing import TypeVar
 
 from .. import _althing
-
-T = TypeVar("T")
 
 # The seconds after which a long wait logs its warnings, such as an unreachable engine.
 _LOG_INTERVAL = 1.0
@@ -40,7 +37,7 @@ _by_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, weakref.ref[_Wait
 _by_loop = weakref.WeakKeyDictionary()
 
 
-async def wait(call: _althing.Call[T]) -> T:
+async def wait[T](call: _althing.Call[T]) -> T:
     """Returns the result of `call`. A cancellation drops the result, which releases a lock."""
     loop = asyncio.get_running_loop()
     known = _by_loop.get(loop)
@@ -89,7 +86,7 @@ def own_fate() -> Fate:
     return _fates[task]
 
 
-async def iterate(stream: _althing.Stream[T], _owner: object) -> AsyncIterator[T]:
+async def iterate[T](stream: _althing.Stream[T], _owner: object) -> AsyncIterator[T]:
     """Yields the items of a stream, and keeps its owner, such as a session, open meanwhile."""
     while items := await wait(stream.next()):
         yield items.pop()

@@ -1,7 +1,7 @@
 """Elections, groups and barriers."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Concatenate
 
 from .. import _althing
 from .._base import Claim, Session, Waits, payload_or_name
@@ -10,9 +10,6 @@ from ..errors import Lost
 from ..records import Duration, Member
 from . import _loop
 from ._locks import Guard
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class _Membership:
@@ -42,7 +39,7 @@ class Election(_Membership):
         """Waits until this candidate leads, or raises `Busy` after `wait`."""
         return await self._hold(self._candidate, wait)
 
-    async def run(
+    async def run[**P, T](
         self, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
     ) -> T:
         """Campaigns, calls `function` once, and resigns."""
@@ -50,7 +47,7 @@ class Election(_Membership):
         async with await self.campaign():
             return completed(await awaitable(function(*args, **kwargs)))
 
-    async def lead(
+    async def lead[**P, T](
         self,
         function: Callable[Concatenate[Guard, P], Awaitable[T]],
         /,

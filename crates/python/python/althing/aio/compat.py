@@ -7,7 +7,6 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Self
 
-from redis.asyncio.lock import Lock as Key
 from redis.exceptions import LockError, LockNotOwnedError, RedisError
 
 from .._redis_lock import RedisLockBase, Wait
@@ -40,7 +39,7 @@ class RedisLock(RedisLockBase[Guard]):
         unique = uuid.uuid4().hex
         token = unique if token is None else token
         try:
-            is_held = key is None or await _take_key(key, token, wait)
+            is_held = key is None or await key.acquire(blocking_timeout=wait.rest(), token=token)
         except BaseException as error:
             guard._start_release()
             if isinstance(error, asyncio.CancelledError):
@@ -109,22 +108,3 @@ class RedisLock(RedisLockBase[Guard]):
 
 
 redis_lock = RedisLock
-
-
-async def _take_key(key: Key, token: str | bytes, wait: Wait) -> bool:
-    """Polls for the lock of redis-py, whose own loop can outlast a cancellation.
-
-    It sends through `asyncio.wait_for`, which in Python 3.11 drops a cancellation that arrives just
-    as the write ends.
-    """
-    task = asyncio.current_task()
-    assert task is not None
-    earlier_cancellations = task.cancelling()
-    while not await key.acquire(blocking=False, token=token):
-        if task.cancelling() > earlier_cancellations:
-            raise asyncio.CancelledError
-        rest = wait.rest()
-        if rest is not None and rest <= key.sleep:
-            return False
-        await asyncio.sleep(key.sleep)
-    return True

@@ -2,15 +2,13 @@
 
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from .. import _althing, _codec
 from .._database import Build, Statement, execute, run, run_async, transaction, transaction_async
 from ..errors import InvalidInput
 from ..records import Duration
 from ..tasks import current
-
-T = TypeVar("T")
 
 
 class Headers(Protocol):
@@ -24,7 +22,7 @@ def schema(database: str) -> list[str]:
     return _althing.Statements(database).barrier_schema()
 
 
-def once(database: object, work: Callable[[Any], T], headers: Headers | None = None) -> T | None:
+def once[T](database: object, work: Callable[[Any], T], headers: Headers | None = None) -> T | None:
     """Runs `work` with the connection in one transaction, unless the call needs no work.
 
     Returns the result of `work`, which a repeated call gets too. An exception, such as `Refused`,
@@ -49,7 +47,7 @@ def once(database: object, work: Callable[[Any], T], headers: Headers | None = N
         return result
 
 
-async def once_async(
+async def once_async[T](
     database: object, work: Callable[[Any], Awaitable[T]], headers: Headers | None = None
 ) -> T | None:
     """Like `once`, for the asyncio connections, sessions and engines of psycopg and SQLAlchemy."""

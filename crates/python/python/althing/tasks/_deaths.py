@@ -5,7 +5,6 @@ import threading
 from collections.abc import Callable
 from contextvars import Context, copy_context
 from dataclasses import dataclass
-from typing import TypeVar
 
 from ..errors import InvalidInput
 from ..records import Message
@@ -28,10 +27,7 @@ class DeadTask:
     """`None` after a crash, and if the task has chosen its outcome itself."""
 
 
-D = TypeVar("D", bound=Callable[[DeadTask], object])
-
-
-def on_dead(hook: D) -> D:
+def on_dead[D: Callable[[DeadTask], object]](hook: D) -> D:
     """Calls `hook` for each task that is about to be dead, on a thread of the worker."""
     if inspect.iscoroutinefunction(hook) or inspect.isgeneratorfunction(hook):
         raise InvalidInput(f"the hook {hook!r} must be a plain function")

@@ -2,10 +2,10 @@
 
 import inspect
 import os
-import sys
+from annotationlib import Format
 from collections.abc import Callable, Mapping, Sequence
 from functools import update_wrapper
-from typing import Any, ClassVar, Generic, ParamSpec, TypeVar, Unpack, overload
+from typing import Any, ClassVar, Unpack, overload
 
 from .. import _althing
 from .._base import Consuming, LazySession
@@ -19,9 +19,6 @@ from . import Sender
 from ._local import declared, run_all, withdraw
 from ._results import Submitted
 from ._rules import Exceptions, Rules, Settings, check_queue
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class Tasks:
@@ -72,10 +69,12 @@ class Tasks:
             self._adopt_shared()
 
     @overload
-    def task(self, function: Callable[P, T], /) -> "Task[P, T]": ...
+    def task[**P, T](self, function: Callable[P, T], /) -> "Task[P, T]": ...
 
     @overload
-    def task(self, /, **settings: Unpack[Settings]) -> "Callable[[Callable[P, T]], Task[P, T]]": ...
+    def task[**P, T](
+        self, /, **settings: Unpack[Settings]
+    ) -> "Callable[[Callable[P, T]], Task[P, T]]": ...
 
     def task(
         self,
@@ -132,7 +131,7 @@ class Tasks:
         rules = Rules.of(settings)
         self._admit(rules)
 
-        def register(function: Callable[P, T]) -> Task[P, T]:
+        def register[**P, T](function: Callable[P, T]) -> Task[P, T]:
             return self._add(Task(self, function, name or _name(function), rules))
 
         return register if function is None else register(function)
@@ -193,7 +192,7 @@ class Tasks:
         if rules.queue is not None:
             self._other_queues.append(rules.queue)
 
-    def _add(self, task: "Task[P, T]") -> "Task[P, T]":
+    def _add[**P, T](self, task: "Task[P, T]") -> "Task[P, T]":
         known = self._by_name.get(task.name)
         # A module can be imported twice, as a script and by its name.
         if known and _place(known._function) != _place(task._function):
@@ -215,18 +214,20 @@ class Tasks:
 
 
 @overload
-def shared_task(function: Callable[P, T], /) -> "Task[P, T]": ...
+def shared_task[**P, T](function: Callable[P, T], /) -> "Task[P, T]": ...
 
 
 @overload
-def shared_task(**settings: Unpack[Settings]) -> "Callable[[Callable[P, T]], Task[P, T]]": ...
+def shared_task[**P, T](
+    **settings: Unpack[Settings],
+) -> "Callable[[Callable[P, T]], Task[P, T]]": ...
 
 
 def shared_task(function: Callable[..., Any] | None = None, /, **settings: Unpack[Settings]) -> Any:
     """Like `Tasks.task`, for a library. The task belongs to the `Tasks` with `shared=True`."""
     rules = Rules.of(settings)
 
-    def register(function: Callable[P, T]) -> Task[P, T]:
+    def register[**P, T](function: Callable[P, T]) -> Task[P, T]:
         task = Task(None, function, settings.get("name") or _name(function), rules)
         if owner := Tasks._owner_of_shared:
             owner._admit(rules)
@@ -240,7 +241,7 @@ def shared_task(function: Callable[..., Any] | None = None, /, **settings: Unpac
 _shared: "list[Task[..., Any]]" = []
 
 
-class Task(Sender[P, T], Generic[P, T]):
+class Task[**P, T](Sender[P, T]):
     """A function that workers run. Calling it runs it here, as before."""
 
     def __init__(
@@ -320,14 +321,8 @@ class Task(Sender[P, T], Generic[P, T]):
 
 
 def _signature_of(function: Callable[..., object]) -> inspect.Signature:
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        # An annotation can name what only the type checker imports.
-        return inspect.signature(
-            function, follow_wrapped=False, annotation_format=Format.FORWARDREF
-        )
-    return inspect.signature(function, follow_wrapped=False)
+    # An annotation can name what only the type checker imports.
+    return inspect.signature(function, follow_wrapped=False, annotation_format=Format.FORWARDREF)
 
 
 def _name(function: Callable[..., object]) -> str:

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property, partial
-from typing import Any, TypeVar
+from typing import Any
 
 from ..errors import InvalidInput
 from ._attempt import Attempt
@@ -38,31 +38,25 @@ class Outgoing:
         return self._known_id or uuid.uuid4().hex
 
 
-S = TypeVar("S", bound=Callable[[Outgoing], Iterator[None]])
-A = TypeVar("A", bound=Callable[[Attempt], Iterator[None]])
-W = TypeVar("W", bound=Callable[[Attempt], AsyncIterator[None]])
-R = TypeVar("R", bound=Callable[[], Iterator[None] | AsyncIterator[None]])
-
-
-def around_send(hook: S) -> S:
+def around_send[S: Callable[[Outgoing], Iterator[None]]](hook: S) -> S:
     """Runs `hook` around each send of this process, plain or async."""
     sends.add(hook)
     return hook
 
 
-def around_attempt(hook: A) -> A:
+def around_attempt[A: Callable[[Attempt], Iterator[None]]](hook: A) -> A:
     """Runs `hook` around each attempt, plain or async, in its thread and its context."""
     attempts.add(hook)
     return hook
 
 
-def around_async_attempt(hook: W) -> W:
+def around_async_attempt[W: Callable[[Attempt], AsyncIterator[None]]](hook: W) -> W:
     """Runs an `async def` around each attempt of an `async def`, within the plain hooks."""
     async_attempts.add(hook)
     return hook
 
 
-def around_process(hook: R) -> R:
+def around_process[R: Callable[[], Iterator[None] | AsyncIterator[None]]](hook: R) -> R:
     """Runs `hook` around the life of each process in which a worker runs tasks.
 
     An `async def` runs on the event loop of the tasks, within the plain hooks.

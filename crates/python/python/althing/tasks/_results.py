@@ -8,7 +8,7 @@ from collections.abc import Coroutine, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, overload
 
 from .. import _althing, _codec
 from ..aio import _loop
@@ -18,14 +18,7 @@ from ._attempt import running
 from ._stalls import deadlock_error
 
 if TYPE_CHECKING:
-    import typing_extensions
-
     from ._declaring import Tasks
-
-    Returned = typing_extensions.TypeVar("Returned", covariant=True, default=Any)
-else:
-    Returned = TypeVar("Returned", covariant=True)
-T = TypeVar("T")
 
 State = Literal["waiting", "running", "done", "failed", "cancelled", "expired", "unknown"]
 
@@ -46,7 +39,7 @@ class Status:
     """Why it has failed."""
 
 
-class Submitted(Generic[Returned]):
+class Submitted[Returned = Any]:
     """A task or a flow that was sent."""
 
     id: str
@@ -95,7 +88,9 @@ class Submitted(Generic[Returned]):
         return self._tracker.status(self._tasks._connection).wait().has_ended
 
     @overload
-    def result(self: "Submitted[Coroutine[Any, Any, T]]", timeout: Duration | None = None) -> T: ...
+    def result[T](
+        self: "Submitted[Coroutine[Any, Any, T]]", timeout: Duration | None = None
+    ) -> T: ...
 
     @overload
     def result(self, timeout: Duration | None = None) -> Returned: ...
@@ -120,7 +115,7 @@ class Submitted(Generic[Returned]):
         return _value(wait.status)
 
     @overload
-    async def result_async(
+    async def result_async[T](
         self: "Submitted[Coroutine[Any, Any, T]]",
         timeout: Duration | None = None,  # noqa: ASYNC109
     ) -> T: ...

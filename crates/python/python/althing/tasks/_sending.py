@@ -3,8 +3,7 @@
 import uuid
 from contextlib import ExitStack
 from dataclasses import replace
-from types import GenericAlias
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec
+from typing import TYPE_CHECKING, Any
 
 from .. import _althing, _codec
 from ..aio import _loop
@@ -12,21 +11,15 @@ from ..errors import InvalidInput
 from ..records import Message
 from . import _hooks, _transport
 from ._flows import Call, Step
-from ._results import Returned, Submitted
+from ._results import Submitted
 from ._transport import Parcel, Receipt
 
 if TYPE_CHECKING:
     from ._declaring import Task
 
-P = ParamSpec("P")
 
-
-class Sender(Generic[P, Returned]):
+class Sender[**P, Returned = Any]:
     """Sends one task with certain options. `Task.options` creates it."""
-
-    if not TYPE_CHECKING:
-        # `Sender[P]` is valid too, and `Generic` takes a default only since Python 3.13.
-        __class_getitem__ = classmethod(GenericAlias)
 
     def __init__(
         self, task: "Task[P, Any]", template: Message, transaction: object, queue: str | None = None
