@@ -1,4 +1,4 @@
-//! Checks macOS and Arm Linux from an x86-64 Linux machine. Other tools than Rust go into the target folder.
+//! Checks macOS and Arm Linux from an x86-64 Linux machine.
 
 use std::env::consts::{ARCH, OS};
 use std::path::Path;

@@ -14,6 +14,7 @@ mod port;
 mod process;
 mod released;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 pub use command::{clean_command, without_package_variables};
@@ -36,10 +37,23 @@ pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// # Panics
 /// It was not built.
-pub fn example(name: &str) -> std::path::PathBuf {
-    let test = std::env::current_exe().expect("the path of this executable");
-    let folder = test.ancestors().nth(2).expect("test binaries are in target/PROFILE/deps");
-    let example = folder.join("examples").join(name);
+pub fn example(name: &str) -> PathBuf {
+    let example = profile_folder().join("examples").join(name);
     assert!(example.exists(), "run `cargo build --example {name}` first");
     example
+}
+
+/// Returns the folder that has the programs of the running test's build, such as `target/debug`.
+///
+/// # Panics
+/// The running program is in no such folder.
+pub fn profile_folder() -> PathBuf {
+    find_profile_folder().expect("this program is in cargo's target folder")
+}
+
+/// The depth of a test in that folder differs between versions of cargo, but its lock file stays.
+fn find_profile_folder() -> Option<PathBuf> {
+    let running = std::env::current_exe().ok()?;
+    let folder = running.ancestors().find(|folder| folder.join(".cargo-lock").exists())?;
+    Some(folder.to_owned())
 }

@@ -46,7 +46,7 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
         }
     })?;
 
-    // An ordinary run has the Python of `.python-version`, which is the oldest that is supported.
+    // An ordinary run has `python3`, which `.python-version` makes the oldest that is supported.
     let newest = tempfile::tempdir().context("cannot create a temporary folder")?;
     let tools = if is_soak {
         let environment = newest.path().join("python");

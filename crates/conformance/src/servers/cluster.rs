@@ -26,15 +26,12 @@ pub fn althing(consensus: &str) -> Deployment {
 
 /// Returns the path of the `althing` binary in the target folder.
 fn find_or_build_binary() -> PathBuf {
-    let test = std::env::current_exe().expect("the path of this executable");
-    // A benchmark is in target/PROFILE itself.
-    let is_profile = |it: &&Path| !it.ends_with("deps") && !it.ends_with("examples");
-    let folder = test.ancestors().skip(1).find(is_profile).expect("it is in target/PROFILE");
+    let folder = althing_testbed::profile_folder();
     let program = folder.join(format!("althing{}", std::env::consts::EXE_SUFFIX));
     // Cargo builds the tests of this crate without the command, so that can be of older code.
     let may_be_old = std::env::var("CARGO_PKG_NAME").as_deref() == Ok(env!("CARGO_PKG_NAME"));
     if may_be_old || !program.is_file() {
-        build(folder);
+        build(&folder);
     }
     program
 }

@@ -29,8 +29,7 @@ fn template_of(program: &Path) -> PathBuf {
     let mut hasher = DefaultHasher::new();
     (program, installed_at.expect("the program exists"), user).hash(&mut hasher);
 
-    let test = std::env::current_exe().expect("the path of this executable");
-    test.with_file_name("empty-databases").join(format!("{:x}", hasher.finish()))
+    althing_testbed::profile_folder().join("empty-databases").join(format!("{:x}", hasher.finish()))
 }
 
 /// Keeps the owner, which is the server's account.

@@ -92,10 +92,9 @@ impl Need {
     /// Like [`Self::path`], but a missing file only prints how to get it.
     pub fn find(&self, file: &str) -> Option<PathBuf> {
         self.assert_declared();
-        // A test program is in `TARGET/PROFILE/deps` or in `TARGET/TRIPLE/PROFILE/deps`, and a
-        // benchmark one level higher.
-        let running = std::env::current_exe().unwrap_or_default();
-        let mut targets = running.ancestors().skip(2).take(3);
+        // It is `TARGET/PROFILE` or `TARGET/TRIPLE/PROFILE`.
+        let profile = crate::find_profile_folder().unwrap_or_default();
+        let mut targets = profile.ancestors().skip(1).take(2);
         let found = targets.find_map(|target| self.find_in(target, file));
         if found.is_none() {
             let variable = self.variable();
