@@ -175,6 +175,7 @@ fn a_stream_continues_only_with_the_same_data_and_is_reduced_only_when_whole() {
     assert_eq!(site.run_script(line, script, "c\nb\na\nd\n").stdout, b"a\nb\nc\nd\n");
     assert_eq!(site.file("ran").lines().count(), 4);
     assert_fails(&site, "run k --reduce false|cat", "echo {}", "a", "--reduce has failed");
+    assert_fails(&site, "run m --reduce false|yes|head", "echo {}", "a", "--reduce has failed");
     assert_eq!(site.prints("run l --reduce yes|head -- echo ::: a"), "y\n".repeat(10));
 }
 

@@ -16,15 +16,22 @@ use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
 use crate::worker::CommandWorker;
 
+/// With `pipefail`, a pipeline has the code of its last failed command, so SIGPIPE (141) would hide
+/// the failure of `gunzip` in `gunzip | sort | head`.
+const FIND_HIDDEN_FAILURE: &str = "trap 'set -- $? \"${PIPESTATUS[@]}\"; [ $1 != 141 ] || \
+    for code; do [ $code = 0 ] || [ $code = 141 ] || exit $code; done' EXIT; ";
+
 pub(super) async fn reduce(script: &str, mut gathered: &File) -> Result<Outcome, Failure> {
     let CommandWorker { runner, stops, .. } = CommandWorker::new(Worker::new(1))?;
     let run = async {
         gathered.rewind()?;
         let mut command = Command::new(own_shell());
         if own_shell() == "bash" {
-            command.args(["-o", "pipefail"]);
+            command.args(["-o", "pipefail", "-c", &format!("{FIND_HIDDEN_FAILURE}{script}")]);
+        } else {
+            command.args(["-c", script]);
         }
-        command.args(["-c", script]).stdin(gathered.try_clone()?);
+        command.stdin(gathered.try_clone()?);
         runner.run_with_own_input(&mut command, [Capture::Inherit; 2], stops.reach(1)).await
     };
     let failure = Failure::new(Kind::Other, "the command of --reduce has failed")
