@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpSocket};
 
 use crate::support::stderr;
-use crate::support::{Cluster, althing, http_get, retry};
+use crate::support::{Cluster, System, althing, http_get, retry};
 
 /// The effects that a mock service has applied, by transaction and branch. It tolerates reordered
 /// and repeated calls, as a service with a [`Barrier`](althing::transaction::Barrier) does.
@@ -489,4 +489,15 @@ fn a_listing_hides_the_start_of_a_saga() {
         let listed = prints(&["queue", "peek", queue, "-o", format, &engine]);
         assert!(listed.contains("order") && !listed.contains("hunter2"), "{listed}");
     }
+}
+
+#[test]
+fn the_keys_of_a_cluster_hide_the_start_of_a_saga() {
+    let system = System::althing();
+    for (queue, body) in [(althing::services::STARTS_QUEUE, "hunter2"), ("mail", "greeting")] {
+        system.prints(&["queue", "send", queue, body, "--header=althing-saga=order"]);
+    }
+
+    let listed = system.prints(&["kv", "get", "--prefix", "", "-o", "raw"]);
+    assert!(listed.contains("greeting") && !listed.contains("hunter2"), "{listed}");
 }

@@ -8,6 +8,7 @@ use serde_json::value::RawValue;
 
 use super::headers::Headers;
 use super::record::Record;
+use super::starts::is_stored_start;
 use super::store::OPEN_PREFIX;
 
 pub(super) const MASK: &str = "***";
@@ -22,6 +23,10 @@ const CREDENTIAL_WORDS: [&str; 8] =
 
 /// Returns what operators may see of a stored value, if that differs from it.
 pub fn entry_without_secrets(key: &str, value: &[u8]) -> Option<Vec<u8>> {
+    if is_stored_start(key, value) {
+        return Some(MASK.into());
+    }
+
     let (_, id) = key.split_once(OPEN_PREFIX)?;
     let mut record = Record::decode(id, value).ok()?;
     if record.branches().iter().all(|branch| branch.headers.is_empty()) {

@@ -101,6 +101,11 @@ impl Coordinator {
     }
 }
 
+/// Returns whether a key of the engine holds a start. Some engines keep their queues in keys.
+pub(super) fn is_stored_start(key: &str, value: &[u8]) -> bool {
+    key.contains(super::STARTS_QUEUE) && String::from_utf8_lossy(value).contains(START_HEADER)
+}
+
 /// Returns what operators may see of a body. Of the start of a saga, that is only the ID.
 pub fn shown_body(message: &Message) -> &[u8] {
     message.headers.get(START_HEADER).map_or(&message.body, String::as_bytes)
