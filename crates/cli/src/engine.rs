@@ -124,6 +124,9 @@ enum Target {
 impl Target {
     /// Makes one connection attempt, limited by both `limit` and the request timeout.
     async fn connect(&self, global: &GlobalArguments, limit: Duration) -> Result<Althing, Failure> {
+        // The library logs an engine's weak settings. With JSON, stderr carries errors only.
+        init_logging(if global.format() == Format::Json { "off" } else { "warn" });
+
         let url = match self {
             Self::Engine(url) => url,
             Self::Cluster(client) => {
@@ -136,8 +139,6 @@ impl Target {
                 return Err(diagnose_cluster(client, rest).await.unwrap_or(failure));
             }
         };
-        // The library logs an engine's weak settings. With JSON, stderr carries errors only.
-        init_logging(if global.format() == Format::Json { "off" } else { "warn" });
         let althing = connect_with_timeout(url.clone(), limit.min(global.timeout())).await?;
         if althing.guarantees().reach == Reach::Process {
             return Err(in_process_failure());

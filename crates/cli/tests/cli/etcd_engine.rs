@@ -12,7 +12,7 @@ use althing_etcd_api::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::Ala
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use crate::support::{Cluster, System, retry};
+use crate::support::{Cluster, System, retry, stderr};
 
 /// Less than the time after which a waiter that has missed its event looks again.
 const HANG: Duration = Duration::from_secs(50);
@@ -153,6 +153,8 @@ async fn outlast_a_full_cluster(system: System, outage: Duration) {
     assert!(mail.send("more").await.expect_err("there is no room").is_full());
     mail.create().await.expect("it exists");
     assert_eq!(system.prints(&["queue", "peek", "mail"]).lines().count(), 1);
+    let warning = stderr(&system.run(&["queue", "peek", "mail"]));
+    assert!(warning.contains("its storage quota is exceeded"), "{warning}");
     junk.delete().await.expect("deleting needs no room");
     sleep(outage).await;
     guard.release().await.expect("renewing and releasing need no room");
