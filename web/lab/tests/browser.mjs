@@ -70,7 +70,7 @@ export class Reader {
   stepUntil(selector, limit = 600) {
     const step = async ([selector, limit]) => {
       const { dataset } = document.body;
-      for (let left = limit; left > 0 && !document.querySelector(selector); ) {
+      for (let left = limit; left > 0 && !document.querySelector(selector);) {
         const before = dataset.link;
         document.getElementById("step").click();
         if (dataset.link !== before || dataset.isOver === "true") left--;
