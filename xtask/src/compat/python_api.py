@@ -44,10 +44,12 @@ def dangling_exports(module: griffe.Object | griffe.Alias) -> Iterator[str]:
 
 
 def is_internal(change: griffe.Breakage) -> bool:
-    """Returns whether only a constructor's expression or the private name of a base has changed."""
+    """Returns whether only a constructor's expression or a private or implicit base differs."""
     if change.kind is griffe.BreakageKind.CLASS_REMOVED_BASE:
+        [base] = change.old_value
+        is_implicit = base.canonical_path == "typing.Generic" and bool(change.obj.type_parameters)
         # The members that the class has inherited are compared by themselves.
-        return all(str(base).startswith("_") for base in change.old_value)
+        return is_implicit or str(base).startswith("_")
 
     is_value = change.kind is griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE
     return is_value and change.obj.labels == {"instance-attribute"}
