@@ -176,7 +176,9 @@ fn a_stream_continues_only_with_the_same_data_and_is_reduced_only_when_whole() {
     assert_eq!(site.file("ran").lines().count(), 4);
     assert_fails(&site, "run k --reduce false|cat", "echo {}", "a", "--reduce has failed");
     assert_fails(&site, "run m --reduce false|yes|head", "echo {}", "a", "--reduce has failed");
+    assert_fails(&site, "run n --reduce yes|head&&date", "echo {}", "a", "skipped what follows");
     assert_eq!(site.prints("run l --reduce yes|head -- echo ::: a"), "y\n".repeat(10));
+    assert_eq!(site.prints("run o --reduce true&&yes|head -- echo ::: a"), "y\n".repeat(10));
 }
 
 #[test]

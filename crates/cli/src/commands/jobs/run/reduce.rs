@@ -16,10 +16,18 @@ use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
 use crate::worker::CommandWorker;
 
-/// With `pipefail`, a pipeline has the code of its last failed command, so SIGPIPE (141) would hide
-/// the failure of `gunzip` in `gunzip | sort | head`.
-const FIND_HIDDEN_FAILURE: &str = "trap 'set -- $? \"${PIPESTATUS[@]}\"; [ $1 != 141 ] || \
-    for code; do [ $code = 0 ] || [ $code = 141 ] || exit $code; done' EXIT; ";
+/// Looks behind the code of SIGPIPE, 141, with which `pipefail` ends `sort | head`. It is one line,
+/// so that the lines of the user's script keep their numbers.
+const FIND_HIDDEN_FAILURE: &str = concat!(
+    // This trap passes over a pipeline before `&&`.
+    "trap 'althing_ends_list=1' ERR; ",
+    r#"trap 'set -- $? "${PIPESTATUS[@]}"; if [ $1 = 141 ]; then "#,
+    // A pipeline has the code of its last failed command, which hides that of an earlier one.
+    "for code; do [ $code = 0 ] || [ $code = 141 ] || exit $code; done; ",
+    r#"[ "${althing_ends_list-}" ] || { "#,
+    r#"echo "SIGPIPE has skipped what follows &&; write ; in its place" >&2; exit 1; }; "#,
+    "fi' EXIT; ",
+);
 
 pub(super) async fn reduce(script: &str, mut gathered: &File) -> Result<Outcome, Failure> {
     let CommandWorker { runner, stops, .. } = CommandWorker::new(Worker::new(1))?;
