@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::command::{may_skip, nice, succeeds, target_dir, without_package_variables};
-use crate::install::{from_conda, from_pypi};
+use crate::install::{from_pypi, from_pypi_with};
 use crate::notices;
 
 /// The packages that check, build and test the wheel.
@@ -46,6 +46,7 @@ const TOOLS: [&str; 32] = [
     "uwsgi==2.0.31",
     "watchfiles==1.3.0",
 ];
+const NEWEST_PYTHON: &str = "python3.15";
 pub(crate) const RUFF: &str = "ruff==0.17.8";
 const HATCHLING: &str = "hatchling==1.33.0";
 /// Compressing two debug programs takes longer than linking them, and hatchling has no option.
@@ -95,14 +96,11 @@ pub(crate) fn install_tools(root: &Path) -> Result<PathBuf> {
     install(root, "tools", &TOOLS)
 }
 
-/// Makes `folder` an environment with the tools and the newest Python of conda-forge.
-pub(crate) fn install_tools_on_newest_python(folder: &Path) -> Result<()> {
-    from_conda(folder, &["python", "pip"])?;
-
-    // uWSGI links against a library that conda-forge adds only months after a release.
-    let tools = TOOLS.iter().filter(|tool| !tool.starts_with("uwsgi"));
-    let mut pip = Command::new(folder.join("bin/python"));
-    run(pip.args(["-m", "pip", "install", "--quiet", "--root-user-action=ignore"]).args(tools))
+/// Like [`install_tools`], on the newest Python.
+pub(crate) fn install_tools_on_newest_python(root: &Path) -> Result<PathBuf> {
+    let folder = target_dir(root).join("python").join(NEWEST_PYTHON);
+    from_pypi_with(NEWEST_PYTHON, &folder, &TOOLS)?;
+    Ok(folder)
 }
 
 /// Installs Zig and `cargo-zigbuild`, unless they are there.

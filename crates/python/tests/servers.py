@@ -9,7 +9,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from importlib.metadata import distributions, files
+from importlib.metadata import files
 from pathlib import Path
 
 import pytest
@@ -44,8 +44,6 @@ def answering(url: str) -> str:
 
 
 def uwsgi_command(descriptor: int, module: str, options: str = "") -> list[str]:
-    if not any(distributions(name="uwsgi")):
-        pytest.skip("uWSGI is not installed for this Python")
     program = next(it.locate() for it in files("uwsgi") or [] if it.name == "uwsgi")
     options += (
         f" --master --enable-threads --die-on-term --need-app --http-socket fd://{descriptor}"

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::install_once;
-use crate::command::run_quietly;
+use crate::command::{run_quietly, text_of};
 
 const MAVEN_GOAL: &str =
     "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies";
@@ -22,8 +22,13 @@ pub(crate) fn from_conda(folder: &Path, packages: &[&str]) -> Result<()> {
 
 /// Makes `folder` a virtual environment.
 pub(crate) fn from_pypi(folder: &Path, packages: &[&str]) -> Result<()> {
-    install_once(folder, packages, || {
-        run_quietly(Command::new("python3").args(["-m", "venv"]).arg(folder))?;
+    from_pypi_with("python3", folder, packages)
+}
+
+pub(crate) fn from_pypi_with(python: &str, folder: &Path, packages: &[&str]) -> Result<()> {
+    let version = text_of(Command::new(python).arg("--version"))?;
+    install_once(folder, &[&[version.trim()], packages].concat(), || {
+        run_quietly(Command::new(python).args(["-m", "venv"]).arg(folder))?;
         let mut pip = Command::new(folder.join("bin/pip"));
         run_quietly(pip.args(["install", "--quiet", "--disable-pip-version-check"]).args(packages))
     })

@@ -31,7 +31,10 @@ pub(super) const SERVERS: [&str; 12] = [
 ];
 
 pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) -> Result<()> {
-    let tools = match python::install_tools(build.root) {
+    // An ordinary run has `python3`, which `.python-version` makes the oldest that is supported.
+    let install =
+        if is_soak { python::install_tools_on_newest_python } else { python::install_tools };
+    let tools = match install(build.root) {
         Ok(tools) => tools,
         Err(error) => {
             tally.skip("all tests of the Python package", 1, &format!("pytest: {error:#}"));
@@ -45,16 +48,6 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
             python::build_debug(build.root, &tools, build.features().unwrap_or_default())
         }
     })?;
-
-    // An ordinary run has `python3`, which `.python-version` makes the oldest that is supported.
-    let newest = tempfile::tempdir().context("cannot create a temporary folder")?;
-    let tools = if is_soak {
-        let environment = newest.path().join("python");
-        python::install_tools_on_newest_python(&environment)?;
-        environment
-    } else {
-        tools
-    };
 
     let folder = tempfile::tempdir().context("cannot create a temporary folder")?;
     let python = folder.path().join("bin/python");
