@@ -429,7 +429,8 @@ impl JobSource {
 
             // Waiting for a task without a slot lets other jobs use it. All slots stay reserved for
             // a while, or another job would take them before the task that needs them returns.
-            let reserved = (wanted > 1).then_some(slots.acquire(wanted).await);
+            let free = slots.acquire(wanted).await;
+            let reserved = (wanted > 1).then_some(free);
             let limit = if reserved.is_some() { SLOT_RESERVATION_TIME } else { Duration::MAX };
             let Ok(delivery) = timeout(limit, self.receive(partition)).await else {
                 wanted = 1;

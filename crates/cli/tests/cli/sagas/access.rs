@@ -33,7 +33,6 @@ async fn the_api_takes_a_token_over_tls_and_calls_only_its_targets() {
     let url = format!("https://127.0.0.1:{}", server.port);
     let _silent = std::net::TcpStream::connect(("127.0.0.1", server.port)).expect("it listens");
 
-    // Another test may have installed it.
     althing_tls::ensure_default_provider();
     let trusted = reqwest::Certificate::from_pem(chain.as_bytes()).expect("a certificate");
     let client =

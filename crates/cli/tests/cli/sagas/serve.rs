@@ -81,7 +81,6 @@ async fn http_services_need_no_ca_certificates() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_page_that_rebinds_its_name_reads_nothing() {
-    // Another test may have installed it.
     althing_tls::ensure_default_provider();
     let client = reqwest::Client::builder().no_proxy().build().expect("a client");
     let status = async |server: &Server, host: &str, path: &str| {
@@ -150,7 +149,6 @@ async fn bad_requests_get_the_documented_answer() {
     let server = Server::start(&[]);
     let (_, description) = http(server.port, "GET", "/openapi.json", "").expect("a response");
     let description: Value = serde_json::from_str(&description).expect("JSON");
-    // Another test may have installed it.
     althing_tls::ensure_default_provider();
     let client = reqwest::Client::builder().no_proxy().pool_max_idle_per_host(0).build();
     let client = client.expect("a client");
@@ -197,7 +195,6 @@ async fn a_caller_gets_the_outcome_and_its_trace_reaches_the_steps() {
     let saga = json!({
         "kind": "saga", "id": "a", "steps": steps, "headers": headers, "wait_seconds": 90,
     });
-    // Another test may have installed it.
     althing_tls::ensure_default_provider();
     let client = reqwest::Client::builder().no_proxy().build().expect("a client");
     for trace in ["first", "repeated"] {
