@@ -27,6 +27,8 @@ pub(super) async fn check(url: &str, connection: &mut impl Transactions) -> Resu
     let althing = connect(url).await;
     let tasks = althing.tasks("numbers");
     tasks.create_outbox().await?;
+    // The first use creates the tables, which can outlast the check for a duplicate.
+    tasks.queue().create().await?;
     let send = |id: &str, number| tasks.send(&Double { number }).id(id);
 
     assert!(connection.write(send("cancelled", 1)).await?);

@@ -97,6 +97,7 @@ impl Sending {
 
     /// Like [`Self::within`]. It returns `false` if the outbox or the queue in the engine's
     /// database has the ID. The queue then drops the task, unless the ID is free at the commit.
+    /// It returns `true` if the engine fails, or does not answer within a second.
     ///
     /// # Errors
     /// See [`outbox::send`].
