@@ -3,6 +3,7 @@
 mod consumer;
 mod dead;
 mod existing;
+mod gaps;
 mod keyed;
 mod link;
 mod publisher;

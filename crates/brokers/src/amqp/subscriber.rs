@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use althing_engine_api::{Error, ErrorKind};
 use lapin::Channel;
 use lapin::message::{Delivery, DeliveryResult};
-use lapin::options::{BasicAckOptions, BasicConsumeOptions};
+use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicRejectOptions};
 use lapin::types::{FieldTable, ShortString};
 use tokio::sync::{Notify, mpsc};
 
+use super::gaps::Gaps;
 use super::link::{Link, failed};
 use super::takeover::Identity;
 use super::topology::{self, write_in_order};
@@ -25,6 +26,7 @@ pub(super) struct Subscriber {
     arrived: Arc<Notify>,
     /// By delivery tag.
     unacknowledged: BTreeMap<u64, (ConsumerTag, Identity)>,
+    gaps: Gaps,
     consumers: BTreeMap<ConsumerTag, Running>,
     last_consumer: u64,
 }
@@ -59,6 +61,7 @@ impl Subscriber {
             arrivals: mpsc::unbounded_channel(),
             arrived: arrived.clone(),
             unacknowledged: BTreeMap::new(),
+            gaps: Gaps::default(),
             consumers: BTreeMap::new(),
             last_consumer: 0,
         })
@@ -144,9 +147,11 @@ impl Subscriber {
     /// Returns a message that has arrived, with its delivery tag. Fails like [`Subscriber::check`].
     pub(super) fn next(&mut self) -> Result<Option<(u64, Envelope, Identity)>, Error> {
         let Ok((consumer, delivery)) = self.arrivals.1.try_recv() else {
+            self.gaps.note_end_of_arrivals();
             return self.check().map(|()| None);
         };
         let tag = delivery.delivery_tag;
+        self.gaps.note_arrival(tag);
         let (envelope, redeliveries) = topology::open(delivery);
         let identity = Identity { serial: envelope.serial, redeliveries };
         self.unacknowledged.insert(tag, (consumer, identity));
@@ -173,12 +178,14 @@ impl Subscriber {
 
     /// Removes messages from their queue. Returns when the broker has read the acknowledgements.
     pub(super) async fn acknowledge(&mut self, mut tags: Vec<u64>) -> Result<(), Error> {
+        self.return_dropped().await?;
         if tags.is_empty() {
             return Ok(());
         }
         tags.sort_unstable();
-        // One frame covers all tags below the oldest message that stays.
+        // One frame covers all tags below the oldest message that stays, also those of a gap.
         let oldest = self.unacknowledged.keys().zip(&tags).take_while(|(a, b)| a == b).count();
+        let oldest = if self.gaps.is_empty() { oldest } else { 0 };
         for (consumer, _) in tags.iter().filter_map(|tag| self.unacknowledged.remove(tag)) {
             self.consumers.entry(consumer).and_modify(|it| it.unacknowledged -= 1);
         }
@@ -196,6 +203,14 @@ impl Subscriber {
 
     pub(super) async fn close(&self) -> Result<(), Error> {
         self.channel.close(200, "".into()).await.map_err(failed)
+    }
+
+    /// Gives the messages that the client library has dropped back to their queue.
+    async fn return_dropped(&mut self) -> Result<(), Error> {
+        let options = BasicRejectOptions { requeue: true };
+        let dropped = self.gaps.take_dropped();
+        let frames = dropped.into_iter().map(|tag| self.channel.basic_reject(tag, options));
+        write_in_order(frames.collect()).await.map(drop)
     }
 }
 
