@@ -3,7 +3,6 @@
 mod consumer;
 mod dead;
 mod existing;
-mod gaps;
 mod keyed;
 mod link;
 mod publisher;

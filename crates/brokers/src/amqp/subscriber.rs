@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use althing_engine_api::{Error, ErrorKind};
+use futures_util::{FutureExt as _, StreamExt as _};
 use lapin::Channel;
 use lapin::message::{Delivery, DeliveryResult};
-use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicRejectOptions};
+use lapin::options::{BasicAckOptions, BasicConsumeOptions};
 use lapin::types::{FieldTable, ShortString};
 use tokio::sync::{Notify, mpsc};
 
-use super::gaps::Gaps;
 use super::link::{Link, failed};
 use super::takeover::Identity;
 use super::topology::{self, write_in_order};
@@ -26,7 +26,6 @@ pub(super) struct Subscriber {
     arrived: Arc<Notify>,
     /// By delivery tag.
     unacknowledged: BTreeMap<u64, (ConsumerTag, Identity)>,
-    gaps: Gaps,
     consumers: BTreeMap<ConsumerTag, Running>,
     last_consumer: u64,
 }
@@ -51,6 +50,8 @@ struct Running {
     unacknowledged: usize,
     /// The broker ends a consumer when its queue is deleted.
     has_ended: Arc<AtomicBool>,
+    /// Gets the messages that arrive during a cancellation, in place of the delegate.
+    late_arrivals: lapin::Consumer,
 }
 
 impl Subscriber {
@@ -61,7 +62,6 @@ impl Subscriber {
             arrivals: mpsc::unbounded_channel(),
             arrived: arrived.clone(),
             unacknowledged: BTreeMap::new(),
-            gaps: Gaps::default(),
             consumers: BTreeMap::new(),
             last_consumer: 0,
         })
@@ -91,13 +91,15 @@ impl Subscriber {
         let options = BasicConsumeOptions { no_ack: prefetch == 0, ..Default::default() };
         let started =
             self.channel.basic_consume(queue, consumer.name(), options, FieldTable::default());
+        let handle = started.await.map_err(failed)?;
+
         let sender = self.arrivals.0.clone();
         let arrived = self.arrived.clone();
         let has_ended = Arc::new(AtomicBool::new(false));
         let flag = has_ended.clone();
         // Without a delegate, dropping the handle would cancel the consumer. The next consumer of
         // a key would then get later messages before the held ones return.
-        started.await.map_err(failed)?.set_delegate(move |event: DeliveryResult| {
+        handle.set_delegate(move |event: DeliveryResult| {
             match event {
                 Ok(Some(delivery)) => drop(sender.send((consumer, delivery))),
                 _ => flag.store(true, Ordering::Relaxed),
@@ -105,15 +107,24 @@ impl Subscriber {
             arrived.notify_one();
             std::future::ready(())
         });
+
         let unacknowledged = self.unacknowledged_of(consumer);
-        self.consumers.insert(consumer, Running { prefetch, unacknowledged, has_ended });
+        let running = Running { prefetch, unacknowledged, has_ended, late_arrivals: handle };
+        self.consumers.insert(consumer, running);
         Ok(())
     }
 
-    /// Stops a consumer. Its messages stay with the channel.
+    /// Stops a consumer. Its messages stay with the channel, also those that were on their way.
     pub(super) async fn cancel(&mut self, consumer: ConsumerTag) -> Result<(), Error> {
-        self.consumers.remove(&consumer);
-        self.channel.basic_cancel(consumer.name(), Default::default()).await.map_err(failed)
+        let Some(mut running) = self.consumers.remove(&consumer) else { return Ok(()) };
+        self.channel.basic_cancel(consumer.name(), Default::default()).await.map_err(failed)?;
+
+        // The broker sends nothing after its reply. An acknowledgement of several messages would
+        // cover one that is left here.
+        while let Some(delivery) = running.late_arrivals.next().now_or_never().flatten() {
+            drop(self.arrivals.0.send((consumer, delivery.map_err(failed)?)));
+        }
+        Ok(())
     }
 
     /// Returns the running consumers, oldest first.
@@ -147,11 +158,9 @@ impl Subscriber {
     /// Returns a message that has arrived, with its delivery tag. Fails like [`Subscriber::check`].
     pub(super) fn next(&mut self) -> Result<Option<(u64, Envelope, Identity)>, Error> {
         let Ok((consumer, delivery)) = self.arrivals.1.try_recv() else {
-            self.gaps.note_end_of_arrivals();
             return self.check().map(|()| None);
         };
         let tag = delivery.delivery_tag;
-        self.gaps.note_arrival(tag);
         let (envelope, redeliveries) = topology::open(delivery);
         let identity = Identity { serial: envelope.serial, redeliveries };
         self.unacknowledged.insert(tag, (consumer, identity));
@@ -178,14 +187,12 @@ impl Subscriber {
 
     /// Removes messages from their queue. Returns when the broker has read the acknowledgements.
     pub(super) async fn acknowledge(&mut self, mut tags: Vec<u64>) -> Result<(), Error> {
-        self.return_dropped().await?;
         if tags.is_empty() {
             return Ok(());
         }
         tags.sort_unstable();
-        // One frame covers all tags below the oldest message that stays, also those of a gap.
+        // One frame covers all tags below the oldest message that stays.
         let oldest = self.unacknowledged.keys().zip(&tags).take_while(|(a, b)| a == b).count();
-        let oldest = if self.gaps.is_empty() { oldest } else { 0 };
         for (consumer, _) in tags.iter().filter_map(|tag| self.unacknowledged.remove(tag)) {
             self.consumers.entry(consumer).and_modify(|it| it.unacknowledged -= 1);
         }
@@ -203,14 +210,6 @@ impl Subscriber {
 
     pub(super) async fn close(&self) -> Result<(), Error> {
         self.channel.close(200, "".into()).await.map_err(failed)
-    }
-
-    /// Gives the messages that the client library has dropped back to their queue.
-    async fn return_dropped(&mut self) -> Result<(), Error> {
-        let options = BasicRejectOptions { requeue: true };
-        let dropped = self.gaps.take_dropped();
-        let frames = dropped.into_iter().map(|tag| self.channel.basic_reject(tag, options));
-        write_in_order(frames.collect()).await.map(drop)
     }
 }
 

@@ -22,6 +22,7 @@ pub(super) async fn one_node(node: RabbitMqCluster) {
         a_broken_connection_gives_no_message_two_holders(server),
         a_group_that_lost_a_part_is_gone_until_it_is_used_again(server),
         a_consumer_that_stops_costs_no_other_message_an_attempt(server),
+        a_message_on_its_way_to_a_stopping_consumer_keeps_its_attempts(server),
         super::delivery_limits::own_queues_are_refused_on_version_3(server),
     );
     tokio::join!(
@@ -138,6 +139,29 @@ async fn a_consumer_that_stops_costs_no_other_message_an_attempt(server: &Deploy
     }
     let consumer = subscribe(&*queues, "stops", LEASE).await;
     assert!(claim(&*consumer, 25).await.iter().all(|it| it.attempt == 1));
+}
+
+async fn a_message_on_its_way_to_a_stopping_consumer_keeps_its_attempts(server: &Deployment) {
+    let queues = open(&server.url()).await;
+    let proxy = Proxy::open(&server.addresses()[0]).await;
+    let url = server.url_through(&[proxy.address().to_string()]);
+    let stopping = subscribe(&*open(&url).await, "late", LEASE).await;
+    assert!(stopping.claim(1, Duration::ZERO).await.expect("it connects").is_empty());
+
+    // The consumer reads that the queue is empty, and cancels before the message reaches it.
+    let delay = Duration::from_millis(500);
+    let send_behind_the_reply = async {
+        sleep(delay).await;
+        queues.send("late", &[Message::new("a")]).await.expect("it is stored");
+        proxy.slow_down(delay);
+        sleep(delay).await;
+        proxy.heal();
+    };
+    proxy.mute();
+    tokio::join!(stopping.close(), send_behind_the_reply);
+
+    let next = subscribe(&*queues, "late", LEASE).await;
+    assert_eq!(claim(&*next, 1).await[0].attempt, 1);
 }
 
 pub(super) async fn a_partition_gives_no_message_two_holders(cluster: RabbitMqCluster) {
