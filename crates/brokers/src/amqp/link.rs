@@ -19,6 +19,11 @@ use tokio::time::timeout;
 use super::version;
 use crate::broker::TIMEOUT;
 
+const BLOCKED_HINT: &str = "it blocks publishers; check its memory and disk alarms";
+/// Neither AMQP nor `list_queues` shows that a queue has no leader.
+const NO_LEADER_HINT: &str = "if it runs, look for a queue without a leader: `rabbitmq-diagnostics \
+                              check_for_quorum_queues_without_an_elected_leader '.*'`";
+
 /// The nodes of a cluster, and how to log in.
 pub(super) struct Endpoints {
     nodes: Vec<AMQPUri>,
@@ -176,11 +181,9 @@ impl Link {
         request: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         timeout(TIMEOUT, request).await.unwrap_or_else(|_| {
-            let error = Error::new(ErrorKind::Unknown, "RabbitMQ does not respond");
-            let is_blocked = self.is_blocked();
+            let hint = if self.is_blocked() { BLOCKED_HINT } else { NO_LEADER_HINT };
             self.socket.cut();
-            let hint = "it blocks publishers; check its memory and disk alarms";
-            Err(if is_blocked { error.with_hint(hint) } else { error })
+            Err(Error::new(ErrorKind::Unknown, "RabbitMQ does not respond").with_hint(hint))
         })
     }
 }

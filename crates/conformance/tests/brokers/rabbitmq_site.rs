@@ -33,6 +33,7 @@ pub(super) async fn under_policies_and_alarms(node: &RabbitMqCluster) {
         a_full_queue_tells_what_it_has_stored(&*queues),
         a_long_delay_with_a_key_obeys_the_url(server),
     );
+    a_silent_queue_gets_a_hint(node).await;
     a_backlog_drains_during_an_alarm(node).await;
 }
 
@@ -103,6 +104,17 @@ async fn a_long_delay_with_a_key_obeys_the_url(server: &Deployment) {
     queues.send("later", &batch).await.expect("they are stored");
     let counts = queues.counts(&group("later")).await.expect("the counts");
     assert_eq!(counts.map(|it| it.unfinished()), Some(2));
+}
+
+async fn a_silent_queue_gets_a_hint(node: &RabbitMqCluster) {
+    let queues = open(&node.deployment.url()).await;
+    let consumer = subscribe(&*queues, "silent", LEASE).await;
+    let process = "'%2F_althing:silent:default:keyed'";
+
+    node.control(0, &["eval", &format!("sys:suspend({process}).")]);
+    let error = consumer.claim(1, Duration::ZERO).await.expect_err("the queue does not answer");
+    node.control(0, &["eval", &format!("sys:resume({process}).")]);
+    assert!(error.next_step().is_some_and(|hint| hint.contains("without a leader")), "{error:?}");
 }
 
 async fn a_backlog_drains_during_an_alarm(node: &RabbitMqCluster) {
