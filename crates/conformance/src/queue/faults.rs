@@ -108,6 +108,7 @@ pub(super) async fn consumers_go_on_after_a_server_restart(
     receive(&consumer).await.done().await.expect("the lease is held");
     let unread = queue.group("unread");
     unread.create().await.expect("a new group");
+    wait_until_groups_are_durable(&context).await;
     let restart = async {
         sleep(Duration::from_millis(200)).await;
         servers.nodes().iter_mut().for_each(Node::kill);
@@ -118,6 +119,14 @@ pub(super) async fn consumers_go_on_after_a_server_restart(
     let (delivery, ()) = tokio::join!(consumer.receive(), restart);
     assert_eq!(text(&delivery.expect("the consumer reconnects")), "after");
     assert_eq!(text(&receive(&start(unread.consumer()).await).await), "after");
+}
+
+/// RabbitMQ saves the name of a new queue half a second late. After a kill in that time, the queue
+/// is empty and never gets a leader.
+async fn wait_until_groups_are_durable(context: &Context) {
+    if context.url.starts_with("amqp") {
+        sleep(Duration::from_secs(3)).await;
+    }
 }
 
 async fn send_until_stored(queue: &Queue, messages: Vec<Message>) {
@@ -137,6 +146,9 @@ pub(super) async fn a_hundred_kills_lose_nothing(context: Context, servers: &mut
     let report = Report::new();
     let roles = ["produce", "apply", "apply"];
     let mut children = roles.map(|role| report.spawn(role, &context));
+    report.wait_for("applied", 1).await;
+    wait_until_groups_are_durable(&context).await;
+
     // A server takes seconds to restart.
     let server_kill_interval = if is_soak() { 10 } else { 45 };
     for kill in 1..=100 {
