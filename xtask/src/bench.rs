@@ -39,7 +39,8 @@ const NEEDS: [&str; 9] =
     ["aria2", "curl", "etcd-3.7", "nginx", "nodejs", "parallel", "postgres", "redis", "sshd"];
 const RIVALS: [&str; 9] = [
     "celery==5.7.0",
-    "cloudpickle==3.1.3",
+    // Dask refuses 3.1.3.
+    "cloudpickle==3.1.2",
     "dask[distributed]==2027.1.0",
     "dramatiq==2.2.1",
     "loky==3.7.0",
