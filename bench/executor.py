@@ -4,6 +4,7 @@
     python3 bench/executor.py
 
 Each has two warm worker processes on this machine. Althing's job is in an SQLite file.
+Ray asks the metadata services of clouds, so all run in a network namespace, which needs root.
 """
 
 import argparse
@@ -19,6 +20,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 import numpy as np
+from namespaces import leave_the_network
 
 WORKERS = 2
 SMALL_CALLS = 10_000
@@ -106,6 +108,8 @@ def main() -> None:
     parser.add_argument("--tools", nargs="+", choices=TOOLS, default=[*TOOLS])
     parser.add_argument("--only", choices=TOOLS, help="measure one tool once")
     options = parser.parse_args()
+    leave_the_network()
+
     if options.only:
         with TOOLS[options.only]() as tool:
             figures = measure(tool)
