@@ -88,10 +88,14 @@ pub(crate) fn build(root: &Path) -> Result<PathBuf> {
         page = page.replacen(&format!("{{{{{name}}}}}"), &content, 1);
     }
     let path = target_dir(root).join("lab/lab.html");
-    // A test may be reading the page.
-    let next = path.with_extension("next");
-    fs::write(&next, &page).with_context(|| format!("cannot write {}", next.display()))?;
-    fs::rename(next, &path)?;
+    // A new file would make cargo compile the command again, which includes it.
+    let is_current = fs::read_to_string(&path).is_ok_and(|old| old == page);
+    if !is_current {
+        // A test may be reading the page.
+        let next = path.with_extension("next");
+        fs::write(&next, &page).with_context(|| format!("cannot write {}", next.display()))?;
+        fs::rename(next, &path)?;
+    }
     let bytes = gzip(&path)?.len();
     println!("{}: {} bytes, {bytes} gzipped", path.display(), page.len());
     Ok(path)
