@@ -47,6 +47,9 @@ const TOOLS: [&str; 32] = [
     "watchfiles==1.3.0",
 ];
 const NEWEST_PYTHON: &str = "python3.15";
+/// This tool links against a library that early builds of a Python lack. Its tests have its name,
+/// and every ordinary run has them.
+pub(crate) const NEEDS_LIBPYTHON: &str = "uwsgi";
 pub(crate) const RUFF: &str = "ruff==0.17.8";
 const HATCHLING: &str = "hatchling==1.33.0";
 /// Compressing two debug programs takes longer than linking them, and hatchling has no option.
@@ -96,10 +99,11 @@ pub(crate) fn install_tools(root: &Path) -> Result<PathBuf> {
     install(root, "tools", &TOOLS)
 }
 
-/// Like [`install_tools`], on the newest Python.
+/// Like [`install_tools`], on the newest Python and without [`NEEDS_LIBPYTHON`].
 pub(crate) fn install_tools_on_newest_python(root: &Path) -> Result<PathBuf> {
     let folder = target_dir(root).join("python").join(NEWEST_PYTHON);
-    from_pypi_with(NEWEST_PYTHON, &folder, &TOOLS)?;
+    let tools = TOOLS.into_iter().filter(|tool| !tool.starts_with(NEEDS_LIBPYTHON));
+    from_pypi_with(NEWEST_PYTHON, &folder, &Vec::from_iter(tools))?;
     Ok(folder)
 }
 

@@ -72,7 +72,10 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
     let rust_tools = Path::new(env!("CARGO")).parent().context("cargo is in no folder")?;
     pytest.env("ALTHING_CARGO", rust_tools);
     pytest.env("ALTHING_MANUAL_TARGET", target_dir(build.root).join("manual"));
-    pytest.envs(is_soak.then_some(("ALTHING_SOAK", "1")));
+    if is_soak {
+        pytest.env("ALTHING_SOAK", "1");
+        pytest.args(["-k", &format!("not {}", python::NEEDS_LIBPYTHON)]);
+    }
     // This leaves out Rust's tools.
     pytest.env("PATH", "/usr/local/bin:/usr/bin:/bin");
     job.run_command(pytest, is_soak, tally)
