@@ -174,11 +174,29 @@ fn a_stream_continues_only_with_the_same_data_and_is_reduced_only_when_whole() {
     assert_eq!(code(&site.run_script(line, script, "c\nb\nA\n")), Some(2));
     assert_eq!(site.run_script(line, script, "c\nb\na\nd\n").stdout, b"a\nb\nc\nd\n");
     assert_eq!(site.file("ran").lines().count(), 4);
-    assert_fails(&site, "run k --reduce false|cat", "echo {}", "a", "--reduce has failed");
-    assert_fails(&site, "run m --reduce false|yes|head", "echo {}", "a", "--reduce has failed");
-    assert_fails(&site, "run n --reduce yes|head&&date", "echo {}", "a", "skipped what follows");
-    assert_eq!(site.prints("run l --reduce yes|head -- echo ::: a"), "y\n".repeat(10));
-    assert_eq!(site.prints("run o --reduce true&&yes|head -- echo ::: a"), "y\n".repeat(10));
+}
+
+#[test]
+fn a_pipeline_of_reduce_fails_with_any_command_but_not_with_sigpipe() {
+    let site = Site::new();
+    for (script, expected) in [
+        ("yes | head -1", Some("y\n")),
+        ("yes | head -1 && echo after $#", Some("y\nafter 0\n")),
+        ("(/usr/bin/yes | head -1 && echo after); echo end", Some("y\nafter\nend\n")),
+        ("set -e; yes | head -1; echo after", Some("y\nafter\n")),
+        ("yes | head -1 || echo failed", Some("y\n")),
+        ("if yes | grep -q y; then echo found; else echo none; fi", Some("found\n")),
+        ("grep none | cat || true", Some("")),
+        ("true && while echo y; do :; done | head -1", Some("y\n")),
+        ("while echo y; do :; done | head -1 && echo after", None),
+        ("false | cat", None),
+        ("gunzip | yes | head -1", None),
+    ] {
+        let line = format!("althing run j --replace --reduce '{script}' -- echo ::: a");
+        let (code, printed, errors) = site.enter(&line);
+        assert_eq!((code == Some(0)).then_some(&*printed), expected, "{script}: {errors}");
+        assert_eq!(errors.contains("--reduce has failed"), expected.is_none(), "{script}");
+    }
 }
 
 #[test]

@@ -16,17 +16,14 @@ use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
 use crate::worker::CommandWorker;
 
-/// Looks behind the code of SIGPIPE, 141, with which `pipefail` ends `sort | head`. It is one line,
-/// so that the lines of the user's script keep their numbers.
-const FIND_HIDDEN_FAILURE: &str = concat!(
-    // This trap passes over a pipeline before `&&`.
-    "trap 'althing_ends_list=1' ERR; ",
-    r#"trap 'set -- $? "${PIPESTATUS[@]}"; if [ $1 = 141 ]; then "#,
-    // A pipeline has the code of its last failed command, which hides that of an earlier one.
-    "for code; do [ $code = 0 ] || [ $code = 141 ] || exit $code; done; ",
-    r#"[ "${althing_ends_list-}" ] || { "#,
-    r#"echo "SIGPIPE has skipped what follows &&; write ; in its place" >&2; exit 1; }; "#,
-    "fi' EXIT; ",
+/// Gives each program among its arguments a function that takes SIGPIPE, 141, for success. With
+/// `pipefail` alone, `sort | head` would count as failed, also before `&&` and after `if`. It is one
+/// line, so that the lines of the user's script keep their numbers.
+const EXCUSE_SIGPIPE: &str = concat!(
+    r#"for althing_word; do [ "$(type -t "$althing_word")" = file ] && "#,
+    r#"eval "function $althing_word { command $althing_word \"\$@\" || "#,
+    r#"{ set -- \$?; [ \$1 = 141 ] || return \$1; }; }"; "#,
+    "done; set --; ",
 );
 
 pub(super) async fn reduce(script: &str, mut gathered: &File) -> Result<Outcome, Failure> {
@@ -35,7 +32,8 @@ pub(super) async fn reduce(script: &str, mut gathered: &File) -> Result<Outcome,
         gathered.rewind()?;
         let mut command = Command::new(own_shell());
         if own_shell() == "bash" {
-            command.args(["-o", "pipefail", "-c", &format!("{FIND_HIDDEN_FAILURE}{script}")]);
+            command.args(["-o", "pipefail", "-c", &format!("{EXCUSE_SIGPIPE}{script}"), "bash"]);
+            command.args(possible_programs(script));
         } else {
             command.args(["-c", script]);
         }
@@ -44,12 +42,24 @@ pub(super) async fn reduce(script: &str, mut gathered: &File) -> Result<Outcome,
     };
     let failure = Failure::new(Kind::Other, "the command of --reduce has failed")
         .hint("correct it, and repeat with --resume");
-    // `sort | head` ends the first command with SIGPIPE.
-    let successes = [Some(0), Some(exit_code(Signal::PIPE).into())];
     match (run.await, stops.signal()) {
         (_, Some(signal)) => Ok(Outcome::Exit(exit_code(signal))),
-        (Ok(finished), _) if successes.contains(&finished.status.code()) => Ok(Outcome::Done),
+        (Ok(finished), _) if is_success(finished.status.code(), script) => Ok(Outcome::Done),
         (Ok(finished), _) => Err(failure.cause(finished.reason())),
         (Err(error), _) => Err(failure.cause(error)),
     }
+}
+
+/// Returns the words that could name a program. None has a character that a shell interprets.
+fn possible_programs(script: &str) -> impl Iterator<Item = &str> {
+    let is_plain = |character: char| character.is_alphanumeric() || "_./+-".contains(character);
+    let words = script.split(move |character| !is_plain(character));
+    words.filter(|word| !word.is_empty() && !word.starts_with('-'))
+}
+
+/// A loop of the shell before `head` still ends with SIGPIPE, which skips a command after `&&`.
+fn is_success(code: Option<i32>, script: &str) -> bool {
+    let is_cut_off = code == Some(exit_code(Signal::PIPE).into());
+    let may_have_skipped = script.split_once('|').is_some_and(|(_, rest)| rest.contains("&&"));
+    code == Some(0) || is_cut_off && !may_have_skipped
 }
