@@ -63,9 +63,13 @@ pub fn find_doubt(
             b";" if before.iter().any(|earlier| is_among(earlier, "-exec -execdir -ok -okdir")) => {
                 false
             }
-            // This is the delimiter in `cut -d '|' -f 1`.
             b"|" | b";" | b"&" => next.is_some_and(|next| {
-                is_command(next.split(|byte| *byte == b' ').next().unwrap_or_default())
+                let name = next.split(|byte| *byte == b' ').next().unwrap_or_default();
+                // The next program may exist only on the workers.
+                let is_name = name.first().is_some_and(u8::is_ascii_alphabetic);
+                // As in `cut -d '|' file` and `grep '|' file`.
+                let may_be_delimiter = before.len() == 1 || is_value_of_option(before);
+                is_command(name) || is_name && !may_be_delimiter
             }),
             _ if is_code_of_a_shell => false,
             _ if has_shell_escape(before, word) || reads_exported_variable(word) => true,

@@ -433,12 +433,14 @@ fn an_edit_is_a_substitution_or_refused() {
 fn a_word_passes_only_if_nobody_would_write_it_for_a_shell() {
     let finds = |line: &str| {
         let words: Vec<_> = line.split("  ").collect();
-        let heartbeat_check = find_doubt(&bytes(&words), &Syntax::default(), |name| name == b"wc");
-        matches!(heartbeat_check, Some(Doubt::Code(_) | Doubt::Operator(_)))
+        let doubt = find_doubt(&bytes(&words), &Syntax::default(), |name| name == b"wc");
+        matches!(doubt, Some(Doubt::Code(_) | Doubt::Operator(_)))
     };
     for line in [
         "cat  {}  |  wc",
         "cat  {}  | wc -l",
+        "bwa  mem  {}  |  samtools  view",
+        "echo  {}  |  LC_ALL=C  wc",
         "rm  {}  &&  touch  {}",
         "grep  -c  >  {}",
         "zcat  {}>{.}",
@@ -470,6 +472,8 @@ fn a_word_passes_only_if_nobody_would_write_it_for_a_shell() {
         "sed  s/$/;/",
         "grep  -E  warn|error",
         "cut  -d  |  -f1",
+        "sort  -t  |  table",
+        "grep  |  table",
         "find  {}  -name  *.fq  -exec  wc  -l  ;",
         "jq  .a | .b",
         "python3  -c  import sys; print(sys.argv)",
