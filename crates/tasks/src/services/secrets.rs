@@ -57,13 +57,8 @@ pub(super) fn text_without_secrets(text: &str, url: Option<&Url>, headers: &Head
 impl Record {
     /// Later steps get the results as they are.
     pub(super) fn results_without_secrets(&self) -> BTreeMap<usize, Box<RawValue>> {
-        let is_credential = |name: &str| CREDENTIAL_WORDS.iter().any(|word| name.contains(word));
         let headers = self.branches().iter().flat_map(|branch| &branch.headers.0);
-        let credentials = headers.filter(|(name, _)| is_credential(name));
-        // The scheme, such as `Bearer`, is no secret.
-        let mut secrets = Vec::from_iter(credentials.flat_map(|(_, value)| {
-            value.split(';').filter_map(|part| part.trim().rsplit(' ').next())
-        }));
+        let mut secrets = Vec::from_iter(headers.flat_map(|(name, value)| secrets_in(name, value)));
         secrets.sort_unstable();
         secrets.dedup();
         if secrets.is_empty() {
@@ -78,6 +73,21 @@ impl Record {
         };
         self.results.iter().map(|(step, result)| (*step, shown(result))).collect()
     }
+}
+
+/// A scheme, such as `Bearer`, is no secret. Nor is a cookie's name, which a result can have as the
+/// name of a field.
+fn secrets_in<'a>(header: &str, value: &'a str) -> Vec<&'a str> {
+    let header = header.replace('_', "-");
+    if !CREDENTIAL_WORDS.iter().any(|word| header.contains(word)) {
+        return Vec::new();
+    }
+
+    let secret = |part: &'a str| match part.split_once('=') {
+        Some((_, value)) if header == "cookie" => Some(value.trim_matches('"')),
+        _ => part.rsplit(' ').next(),
+    };
+    value.split(';').map(str::trim).filter_map(secret).collect()
 }
 
 /// Letters and digits stay the same in every escaped form, as in a URL, in JSON or in HTML. So it
@@ -122,6 +132,14 @@ fn skip_pieces<'a>(mut text: &'a str, pieces: &[&str]) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_values_of_credentials_are_secret() {
+        assert_eq!(secrets_in("cookie", r#"sid=abc==; theme="dark""#), ["abc==", "dark"]);
+        assert_eq!(secrets_in("authorization", "Basic abc=="), ["abc=="]);
+        assert_eq!(secrets_in("x_api_key", "abc"), ["abc"]);
+        assert!(secrets_in("x-tenant", "abc").is_empty());
+    }
 
     #[test]
     fn a_secret_is_masked_in_any_escaped_form() {
