@@ -35,9 +35,16 @@ pub(crate) struct Statements(Dialect);
 impl Statements {
     #[new]
     fn new(database: &str) -> PyResult<Self> {
-        let known = DIALECTS.iter().find(|it| it.0 == database);
+        // URLs and the command have these spellings too.
+        let name = match database {
+            "postgres" => "postgresql",
+            "mariadb" => "mysql",
+            other => other,
+        };
+        let known = DIALECTS.iter().find(|it| it.0 == name);
         known.map(|it| Self(it.1)).ok_or_else(|| {
-            let error = Error::new(ErrorKind::Unsupported, format!("`{database}` has no outbox"));
+            let error =
+                Error::new(ErrorKind::Unsupported, format!("unknown database `{database}`"));
             raise(error.with_hint("use `postgresql`, `mysql` or `sqlite`"))
         })
     }

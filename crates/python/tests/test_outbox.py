@@ -207,3 +207,10 @@ def test_the_same_with_asyncio(library: str, postgres_url: str, redis_url: str, 
         althing.connect(engine.url).close()
 
     asyncio.run(main())
+
+
+def test_a_database_has_the_spellings_of_its_urls() -> None:
+    assert outbox.schema("postgres") == outbox.schema("postgresql")
+    assert outbox.schema("mariadb") == outbox.schema("mysql")
+    with pytest.raises(althing.Unsupported, match="unknown database `oracle`"):
+        outbox.schema("oracle")
