@@ -102,7 +102,8 @@ groups:
           summary: "{{ $labels.instance }} cannot do its work"
           runbook: docs/runbook/work.md#althingnotready
       - alert: AlthingAttemptsFail
-        expr: sum by (job, name) (rate(althing_worker_attempts{outcome=~"failed|panicked|time_limit"}[10m])) > sum by (job, name) (rate(althing_worker_attempts{outcome="done"}[10m]))
+        # Each wait of a saga ends an attempt of its turn.
+        expr: sum by (job, name) (rate(althing_worker_attempts{outcome=~"failed|panicked|time_limit", name!="althing.saga-turns/default"}[10m])) > sum by (job, name) (rate(althing_worker_attempts{outcome="done"}[10m]))
         for: 5m
         labels: {severity: warning}
         annotations:
