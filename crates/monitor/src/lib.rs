@@ -96,7 +96,7 @@ impl Monitor {
             let fault = match response {
                 Ok(Err(error)) if error.is_transient() => Some("it is down, or no primary"),
                 Ok(Err(error)) if error.kind() == ErrorKind::Server => Some("it fails requests"),
-                Ok(Err(_)) if was_allowed => Some("it refuses the login"),
+                Ok(Err(_)) if was_allowed => Some("it denies access"),
                 // A broker has no keys, and a worker needs no right to this one.
                 Ok(_) => None,
                 Err(_) => Some("it does not respond"),
