@@ -17,8 +17,8 @@ use crate::outcome::Outcome;
 use crate::worker::CommandWorker;
 
 /// Gives each program among its arguments a function that takes SIGPIPE, 141, for success. With
-/// `pipefail` alone, `sort | head` would count as failed, also before `&&` and after `if`. It is one
-/// line, so that the lines of the user's script keep their numbers.
+/// `pipefail` alone, `sort | head` would count as failed, also before `&&` and after `if`. It is
+/// one line, so that the lines of the user's script keep their numbers.
 const EXCUSE_SIGPIPE: &str = concat!(
     r#"for althing_word; do [ "$(type -t "$althing_word")" = file ] && "#,
     r#"eval "function $althing_word { command $althing_word \"\$@\" || "#,
