@@ -142,35 +142,35 @@ impl<'a> Sweep<'a> {
             Some(last) => *last,
         };
 
-        let interval = RECHECK_INTERVAL.min(self.retention);
-        let finished =
-            LastSeen { next_look: now + interval, is_finished: true, failing: 0, ..seen };
+        let finished = |pause: Duration| {
+            let next_look = now + pause.min(self.retention);
+            LastSeen { next_look, is_finished: true, failing: 0, ..seen }
+        };
         let stored = match Box::pin(self.shared.store.load(id)).await {
             Err(error) if is_undecodable(&error) => {
                 logging::warn!(
                     transaction = id,
                     "the entry is no transaction that this version knows"
                 );
-                None
+                return Ok(finished(RECHECK_INTERVAL));
             }
             stored => stored?,
         };
-        let Some(stored) = stored else { return Ok(finished) };
+        let Some(stored) = stored else { return Ok(finished(Duration::ZERO)) };
+
+        // A later state says nothing about the listed one, which a failover can bring back.
+        let is_unchanged = stored.revision() == Some(revision);
+        let is_listed_state = is_unchanged && !stored.is_archived();
+        let pause_max = if is_listed_state { RECHECK_INTERVAL } else { Duration::ZERO };
         if stored.record.is_finished() {
-            return Box::pin(self.put_away(id, &stored)).await.map(|()| finished);
+            return Box::pin(self.put_away(id, &stored)).await.map(|()| finished(pause_max));
         }
 
         let failing = stored.record.trouble.len();
-        let is_unchanged = stored.revision() == Some(revision);
         let unchanged_for =
             if is_unchanged { clock::since(seen.unchanged_since) } else { Duration::ZERO };
         let pause = Box::pin(self.ensure_turn(id, stored, unchanged_for)).await?;
-        Ok(LastSeen {
-            next_look: now + pause.min(RECHECK_INTERVAL),
-            is_finished: false,
-            failing,
-            ..seen
-        })
+        Ok(LastSeen { next_look: now + pause.min(pause_max), is_finished: false, failing, ..seen })
     }
 
     async fn put_away(&self, id: &str, stored: &StoredRecord) -> Result<(), Error> {
