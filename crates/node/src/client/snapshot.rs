@@ -95,12 +95,13 @@ impl Api {
         let sending = althing_spawn::blocking_task(move || {
             let pause = Box::new(pauses_while_active(PAUSE_FACTOR, activity));
             let mut sender = BackupSender { messages, runtime, blob: Vec::new(), left: 0, pause };
-            // Sending only fails if the client is gone, so there is no receiver for the error.
-            let _ = sender.send(format, &snapshot);
+            sender.send(format, &snapshot)
         });
         let sent = sending.await;
         drop(permit);
-        sent.map_err(|_| Status::unavailable("etcdserver: server stopped"))
+        let sent = sent.map_err(|_| Status::unavailable("etcdserver: server stopped"))?;
+        // A client that reads on must not take the start of a backup for the whole.
+        sent.map_err(|_| Status::aborted("the backup is incomplete: the client stopped reading"))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the client API over real sockets, against a node with a real log.
 
 mod auth;
+mod backup;
 mod gateway;
 mod grpc_health;
 mod gzip;
