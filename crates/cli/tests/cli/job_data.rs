@@ -188,7 +188,12 @@ fn a_pipeline_of_reduce_fails_with_any_command_but_not_with_sigpipe() {
         ("if yes | grep -q y; then echo found; else echo none; fi", Some("found\n")),
         ("grep none | cat || true", Some("")),
         ("true && while echo y; do :; done | head -1", Some("y\n")),
-        ("while echo y; do :; done | head -1 && echo after", None),
+        ("true | cat && while echo y; do :; done | head -1", Some("y\n")),
+        ("while echo y; do :; done | head -1 && echo after", Some("y\nafter\n")),
+        ("if while printf y; do :; done | head -c1; then echo es; fi", Some("yes\n")),
+        ("printf -v word %s y; echo $word", Some("y\n")),
+        ("echo y >/dev/full", None),
+        ("command yes | head -1 && echo after", None),
         ("false | cat", None),
         ("gunzip | yes | head -1", None),
     ] {
@@ -196,6 +201,7 @@ fn a_pipeline_of_reduce_fails_with_any_command_but_not_with_sigpipe() {
         let (code, printed, errors) = site.enter(&line);
         assert_eq!((code == Some(0)).then_some(&*printed), expected, "{script}: {errors}");
         assert_eq!(errors.contains("--reduce has failed"), expected.is_none(), "{script}");
+        assert!(!errors.contains("Broken pipe"), "{script}: {errors}");
     }
 }
 

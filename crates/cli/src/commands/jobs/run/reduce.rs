@@ -19,11 +19,20 @@ use crate::worker::CommandWorker;
 /// Gives each program among its arguments a function that takes SIGPIPE, 141, for success. With
 /// `pipefail` alone, `sort | head` would count as failed, also before `&&` and after `if`. It is
 /// one line, so that the lines of the user's script keep their numbers.
-const EXCUSE_SIGPIPE: &str = concat!(
+const EXCUSE_PROGRAMS: &str = concat!(
     r#"for althing_word; do [ "$(type -t "$althing_word")" = file ] && "#,
     r#"eval "function $althing_word { command $althing_word \"\$@\" || "#,
     r#"{ set -- \$?; [ \$1 = 141 ] || return \$1; }; }"; "#,
     "done; set --; ",
+);
+
+/// Does so for the builtins that write, whose SIGPIPE kills the subshell of their loop. With the
+/// trap they would complain of the pipe, so they say only why they have failed otherwise.
+const EXCUSE_BUILTINS: &str = concat!(
+    r#"althing_write() { [ "${BASHPID-}" = $$ ] || trap 'exit 0' PIPE; "#,
+    r#"builtin "$@" 2>/dev/null && return; "#,
+    r#"builtin "$@" >/dev/null && builtin echo "$1: write error" >&2; return 1; }; "#,
+    r#"echo() { althing_write echo "$@"; }; printf() { althing_write printf "$@"; }; "#,
 );
 
 pub(super) async fn reduce(script: &str, mut gathered: &File) -> Result<Outcome, Failure> {
@@ -32,7 +41,8 @@ pub(super) async fn reduce(script: &str, mut gathered: &File) -> Result<Outcome,
         gathered.rewind()?;
         let mut command = Command::new(own_shell());
         if own_shell() == "bash" {
-            command.args(["-o", "pipefail", "-c", &format!("{EXCUSE_SIGPIPE}{script}"), "bash"]);
+            let excused = format!("{EXCUSE_PROGRAMS}{EXCUSE_BUILTINS}{script}");
+            command.args(["-o", "pipefail", "-c", &excused, "bash"]);
             command.args(possible_programs(script));
         } else {
             command.args(["-c", script]);
@@ -57,7 +67,7 @@ fn possible_programs(script: &str) -> impl Iterator<Item = &str> {
     words.filter(|word| !word.is_empty() && !word.starts_with('-'))
 }
 
-/// A loop of the shell before `head` still ends with SIGPIPE, which skips a command after `&&`.
+/// A program that the script does not name still ends with SIGPIPE, which skips one after `&&`.
 fn is_success(code: Option<i32>, script: &str) -> bool {
     let is_cut_off = code == Some(exit_code(Signal::PIPE).into());
     let may_have_skipped = script.split_once('|').is_some_and(|(_, rest)| rest.contains("&&"));
