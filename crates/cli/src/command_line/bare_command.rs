@@ -10,15 +10,12 @@ use super::Arguments;
 /// The number of words among which the command can start.
 const WORDS_MAX: usize = 200;
 
-/// Returns the line with `--` before its command. `error` is what its reading with a name gave.
+/// Returns the line with `--` before its command.
 ///
-/// A line that has a `--` keeps that error: a mistyped option must not make a name a program.
-pub(super) fn with_dashes(words: &[OsString], error: &clap::Error) -> Option<Vec<OsString>> {
-    // In `run du -h {}`, the flag is that of the command.
-    let wants_help = error.kind() == ErrorKind::DisplayHelp
-        && words.last().is_some_and(|word| word == "-h" || word == "--help");
+/// A line that has a `--` stays as it is: a mistyped option must not make a name a program.
+pub(super) fn with_dashes(words: &[OsString]) -> Option<Vec<OsString>> {
     let has = |wanted: &str| words.iter().any(|word| word == wanted);
-    if wants_help || has("--") || !has("run") {
+    if has("--") || !has("run") {
         return None;
     }
 
@@ -32,4 +29,11 @@ pub(super) fn with_dashes(words: &[OsString], error: &clap::Error) -> Option<Vec
     };
     let (options, command) = words.split_at((2..words.len().min(WORDS_MAX)).find(is_first_word)?);
     Some([options, &["--".into()], command].concat())
+}
+
+/// Returns whether `error` is the help that the line asks for. In `run du -h {}`, the flag is that
+/// of the command.
+pub(super) fn wants_help(words: &[OsString], error: &clap::Error) -> bool {
+    error.kind() == ErrorKind::DisplayHelp
+        && words.last().is_some_and(|word| word == "-h" || word == "--help")
 }

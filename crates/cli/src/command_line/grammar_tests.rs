@@ -167,6 +167,9 @@ fn a_run_needs_neither_a_name_nor_dashes() {
         ("run --ssh rsh -S run run -o x ::: a", "run --ssh rsh -S run -- run -o x ::: a"),
         ("run ./tool", "run -- ./tool"),
         ("run wc -l", "run -- wc -l"),
+        ("run --pipe cat", "run --pipe -- cat"),
+        ("run --pipe sort -r", "run --pipe -- sort -r"),
+        ("run --pipepart -a log head -n 1", "run --pipepart -a log -- head -n 1"),
         ("run ::: ls", "run -- ::: ls"),
     ] {
         assert_eq!(parse(line).expect(line), parse(meaning).expect(meaning));

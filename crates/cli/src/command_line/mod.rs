@@ -38,7 +38,8 @@ fn parse_words(words: &[OsString]) -> Result<Arguments, clap::Error> {
         Ok(matches) => {
             verbs::read(&matches).map_or(named, |verb| Ok(with_one_store(verb, &matches, words)))
         }
-        Err(error) => match bare_command::with_dashes(words, &error) {
+        Err(error) if bare_command::wants_help(words, &error) => Err(error),
+        Err(error) => match bare_command::with_dashes(words) {
             Some(words) => parse_words(&words),
             None => parse_names_after_dashes(words).ok_or(error),
         },
@@ -46,19 +47,21 @@ fn parse_words(words: &[OsString]) -> Result<Arguments, clap::Error> {
 }
 
 fn read(matches: &ArgMatches, words: &[OsString]) -> Result<Arguments, clap::Error> {
+    let mut arguments = Arguments::from_arg_matches(matches)?;
+    if matches!(&arguments.command, Command::Run(run) if run.has_filter_as_name())
+        && let Some(words) = bare_command::with_dashes(words)
+    {
+        return parse_words(&words);
+    }
     if let Some(run) = matches.subcommand_matches("run") {
         jobs::refuse_dropped_values(run)?;
     }
 
-    let mut arguments = Arguments::from_arg_matches(matches)?;
     arguments.command = match arguments.command {
         Command::BareServer(command) => Command::Server(command),
         Command::Watch(watch) => Command::Kv(KvCommand::Watch(watch)),
         command => command,
     };
-    if let Command::Run(run) = &mut arguments.command {
-        run.take_name_as_filter();
-    }
     Ok(with_one_store(arguments, matches, words))
 }
 

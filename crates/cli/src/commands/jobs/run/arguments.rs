@@ -184,12 +184,10 @@ impl RunArguments {
         self.resume || self.resume_failed
     }
 
-    /// Blocks are no commands, so in `run --pipe cat` the lone word is no name.
-    pub(crate) fn take_name_as_filter(&mut self) {
+    /// Blocks are no commands, so in `run --pipe sort -r` the lone word is no name.
+    pub(crate) fn has_filter_as_name(&self) -> bool {
         let lacks_filter = self.blocks.splits() && !self.has_command();
-        if let Some(word) = self.name.take_if(|word| lacks_filter && is_command(word.as_bytes())) {
-            self.command.insert(0, word.into());
-        }
+        lacks_filter && self.name.as_ref().is_some_and(|word| is_command(word.as_bytes()))
     }
 
     /// Returns whether a command precedes the lists. Otherwise each input is one.
