@@ -51,7 +51,9 @@ impl Problem {
             Self::JobFailed | Self::JobHalted => {
                 "`althing job failed NAME` has the reasons; after the fix, `althing job retry NAME`"
             }
-            Self::MissingResults => "run the job again, or give it up: `althing job delete NAME`",
+            Self::MissingResults => {
+                "run it again with `--replace`, or give it up: `althing job delete NAME`"
+            }
             Self::JobBlocked => "`althing job list` shows the other job; retry its failed tasks",
             Self::JobStalled => "start `althing work`, or give it up: `althing job delete NAME`",
 
