@@ -15,7 +15,7 @@ const INTRODUCTION: &str = "\
 # Metrics
 
 A node serves its metrics at `/metrics`, on the client port and on the `--listen-metrics` port. The
-endpoint needs no authentication. The format is OpenMetrics, or the Prometheus text format if the
+endpoint needs no user or token. The format is OpenMetrics, or the Prometheus text format if the
 `Accept` header prefers `text/plain`.
 
 Metric names are stable. The histogram buckets double from 16 microseconds to 8.4 seconds. Labels
