@@ -4,6 +4,7 @@ python3 bench/build.py
 """
 
 import os
+import re
 import resource
 import shutil
 import subprocess
@@ -27,7 +28,7 @@ def main() -> None:
             run_first_job(Path(folder, command), Path(folder))
             size = subprocess.check_output(["du", "-sh", "--si", Path(folder, result)], text=True)
         row = {"Command": f"`{line}`", "Processor time": f"{minutes:.0f} min"}
-        RESULTS.add(row | {"Result": f"{size.split()[0]}B"})
+        RESULTS.add(row | {"Result": re.sub(r"([MG])\s.*", r" \1B", size.strip())})
 
 
 def build(line: str, folder: Path) -> float:

@@ -78,7 +78,7 @@ def main() -> None:
             for _ in range(options.rounds):
                 for name, words in sides.items():
                     runs[name].append(measure(options, words, proposers))
-            report(f"{proposers} proposing", runs)
+            report(proposers, runs)
 
 
 def build(target: Path) -> dict[str, list[str]]:
@@ -109,12 +109,12 @@ def measure(options: argparse.Namespace, words: list[str], proposers: int) -> Ru
         return run
 
 
-def report(case: str, runs: dict[str, list[Run]]) -> None:
+def report(proposers: int, runs: dict[str, list[Run]]) -> None:
     first = statistics.median(it.rate for it in next(iter(runs.values())))
     for name, own in runs.items():
         rate = statistics.median(it.rate for it in own)
         median = statistics.median(it.milliseconds for it in own)
-        row = {"Case": case, "Side": name, "Commands/s": f"{rate:,.0f}"}
+        row = {"Proposers": str(proposers), "Side": name, "Commands/s": f"{rate:,.0f}"}
         row["Range"] = f"{min(own).rate:,.0f}..{max(own).rate:,.0f}"
         RESULTS.add(row | {"Median, ms": f"{median:.2f}", "Ratio": f"{first / rate:.2f}"})
 

@@ -109,7 +109,7 @@ def compare_with_dtm(options: argparse.Namespace, engine: str, dtm: Path) -> Non
                 for name, side in sides.items():
                     runs[name].append(side.load(clients, options.seconds))
                     time.sleep(0.5)
-            report(f"{engine}, {clients} clients", runs)
+            report(f"{engine}, {clients}", runs)
 
 
 def compare_with_full(options: argparse.Namespace, engine: str) -> None:
@@ -125,7 +125,7 @@ def compare_with_full(options: argparse.Namespace, engine: str) -> None:
                 for side, own in zip([full, empty], runs.values(), strict=True):
                     side.load(clients, 1)
                     own.append(side.load(clients, options.seconds))
-        report(f"{engine}, {clients} clients", runs)
+        report(f"{engine}, {clients}", runs)
 
 
 def compare_with_hung(options: argparse.Namespace, engine: str) -> None:
@@ -145,7 +145,7 @@ def compare_with_hung(options: argparse.Namespace, engine: str) -> None:
             list(pool.map(submit, range(options.hung)))
         # The coordinator looks at each waiting saga once a minute.
         runs = [side.load(1, 75 / options.rounds) for _ in range(options.rounds)]
-        report(f"{engine}, 1 client", {"alone": alone, f"beside {options.hung:,} hung": runs})
+        report(f"{engine}, 1", {"alone": alone, f"beside {options.hung:,} hung": runs})
 
 
 def copy_finished(url: str, count: int, program: Path) -> None:
@@ -167,7 +167,7 @@ def report(case: str, runs: dict[str, list[Run]]) -> None:
     first = next(iter(rates.values()))
     for name, rate in rates.items():
         median = statistics.median(it.milliseconds for it in runs[name])
-        row = {"Case": case, "Side": name, "Sagas/s": f"{rate:,.0f}"}
+        row = {"Store, clients": case, "Side": name, "Sagas/s": f"{rate:,.0f}"}
         RESULTS.add(row | {"Median, ms": f"{median:.1f}", "Ratio": f"{first / rate:.2f}"})
 
 
