@@ -18,7 +18,7 @@ disabled, every client has full access.
 - A watch is cancelled when its user loses the read permission.
 - Clients can never send internal commands, such as a lease expiry.
 - `/health`, `/livez`, `/readyz`, `/version`, `/metrics`, gRPC health and gRPC reflection need no
-  authentication. They expose no keys or users.
+  user. They expose no keys or users.
 
 ## Permissions by call
 
