@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn the_archive_and_the_package_hold_what_a_node_needs() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the checkout");
+        let root = &crate::root();
         let name = format!("althing-dist-{}", std::process::id());
         let folder = std::env::temp_dir().join(name);
         let program = folder.join("althing");
