@@ -11,7 +11,7 @@ use crate::client::{Client, Effect, PERMISSION_DENIED, fetch_status};
 use crate::failure::{Failure, Kind, root_cause};
 use crate::global::GlobalArguments;
 use crate::lease_id;
-use crate::logging::init_logging;
+use crate::logging::init_warnings;
 use crate::output::{Format, warn};
 
 impl GlobalArguments {
@@ -124,8 +124,8 @@ enum Target {
 impl Target {
     /// Makes one connection attempt, limited by both `limit` and the request timeout.
     async fn connect(&self, global: &GlobalArguments, limit: Duration) -> Result<Althing, Failure> {
-        // The library logs an engine's weak settings. With JSON, stderr carries errors only.
-        init_logging(if global.format() == Format::Json { "off" } else { "warn" });
+        // The library logs an engine's weak settings.
+        init_warnings(global.format());
 
         let url = match self {
             Self::Engine(url) => url,

@@ -15,7 +15,7 @@ use tracing_subscriber::{EnvFilter, Layer as _, fmt};
 
 use crate::failure::Failure;
 use crate::input;
-use crate::output::{LogFormat, Verbosity, json_line, uses_colour};
+use crate::output::{Format, LogFormat, Verbosity, json_line, uses_colour};
 use crate::traces::Traces;
 
 /// Installs the global logger, unless there is one. It writes to standard error. `ALTHING_LOG` sets
@@ -24,7 +24,12 @@ pub(crate) fn init_logging(level: &str) {
     let _ = log_subscriber(level, None, &Traces::default()).try_init();
 }
 
-/// Runs `work` with that logger, and exports its traces. Audit events also go to the `audit` file.
+/// Shows the warnings of the library. With JSON, standard error carries errors only.
+pub(crate) fn init_warnings(format: Format) {
+    init_logging(if format == Format::Json { "off" } else { "warn" });
+}
+
+/// Runs `work` with a logger, and exports its traces. Audit events also go to the `audit` file.
 pub(crate) async fn with_logging<T>(
     level: &str,
     audit: Option<File>,

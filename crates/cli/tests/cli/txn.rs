@@ -447,6 +447,15 @@ async fn orphaned_prepared_transactions_are_found_and_resolved() {
     let other = format!("{}/other", database.rsplit_once('/').expect("a URL").0);
     let refused = run(&["txn", "sweep", "--log", &server.url(), &other]);
     assert!(stderr(&refused).contains("another database under the name `bank`"), "{refused:?}");
+
+    let refuse_markers = "ALTER TABLE althing_transactions ADD CHECK (false) NOT VALID";
+    let roll_back = format!("ROLLBACK PREPARED 'althing:{}:1'", running.id());
+    for statement in [&roll_back, refuse_markers] {
+        client.batch_execute(statement).await.expect("the statement succeeds");
+    }
+    let copy = database.replace("bank=", "copy=");
+    let unbound = run(&["txn", "sweep", "--log", &server.url(), &copy]);
+    assert!(stderr(&unbound).contains("cannot tie the name `copy`"), "{unbound:?}");
 }
 
 /// Checks the claims that the help text makes about each protocol.

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
+use crate::logging::init_warnings;
 use crate::outcome::Outcome;
 use crate::output::{self, Format, print, print_escaped, print_json, print_line, printable};
 use crate::store::{ACCESS_FLAGS, STORE_FLAGS};
@@ -199,6 +200,7 @@ pub(super) async fn sweep(
     global: &GlobalArguments,
     arguments: SweepArguments,
 ) -> Result<Outcome, Failure> {
+    init_warnings(global.format());
     global.store.name_at_exit();
     let mut opening = Transactions::with_log(arguments.log);
     let databases = arguments.databases.open(global).await?;
