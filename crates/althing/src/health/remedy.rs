@@ -51,9 +51,7 @@ impl Problem {
             Self::JobFailed | Self::JobHalted => {
                 "`althing job failed NAME` has the reasons; after the fix, `althing job retry NAME`"
             }
-            Self::MissingResults => {
-                "run it again with `--replace`, or give it up: `althing job delete NAME`"
-            }
+            Self::MissingResults => "run it with `--replace`, or `althing job delete NAME`",
             Self::JobBlocked => "`althing job list` shows the other job; retry its failed tasks",
             Self::JobStalled => "start `althing work`, or give it up: `althing job delete NAME`",
 
