@@ -14,8 +14,8 @@ A test sends the same requests to Althing and to etcd 3.6 and 3.7, and compares 
 including error codes and messages. Fields whose values depend on the server are compared by
 presence. Althing's extra fields are numbered from 1000.
 
-The test fails if this table is incomplete or out of date. To regenerate the page, run
-`UPDATE_GOLDENFILES=1 cargo test -p althing-cli compatibility::`.
+The table has only the compared cases. The test fails if it is out of date. To regenerate the page,
+run `UPDATE_GOLDENFILES=1 cargo test -p althing-cli compatibility::`.
 
 | Call | Cases compared | Differences (case: Althing's behaviour) |
 |---|---:|---|
@@ -24,8 +24,7 @@ The test fails if this table is incomplete or out of date. To regenerate the pag
 const TRANSPORTS: &str = "
 ## The version
 
-Althing reports the version 3.7.4. Unlike that etcd, it lists members to anyone, and lease IDs to
-every user. These calls are outside the comparison:
+Althing reports the version 3.7.4. These calls are outside the comparison:
 
 - AuthStatus needs no login, as in etcd 3.7.
 - Downgrade rejects every target version.
@@ -48,7 +47,7 @@ differences remain:
 | A full store can take a transaction that leaves fewer keys. | A queue can be purged. |
 | A wiped member cannot found a cluster beside its peers with a new token. | It looks like a loss. |
 | A restore for another name does not start beside peers. | It would split the cluster. |
-| A restore or `--force-new-cluster` gives new IDs. | Old members must stay out. |
+| A restore gives new IDs, `--force-new-cluster` a new cluster ID. | Old members must stay out. |
 | A snapshot has the storage version 3.6.0. | etcd 3.6 refuses a later one. |
 | Members can change in a cluster's first seconds. | Earlier versions allow that. |
 | Members and lease IDs are listed without the right. | The same. |
