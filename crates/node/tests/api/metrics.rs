@@ -14,12 +14,12 @@ const PAGE: &str = "../../docs/reference/server/metrics.md";
 const INTRODUCTION: &str = "\
 # Metrics
 
-A node serves its metrics at `/metrics`, on the client port and on the `--listen-metrics` port. The
-endpoint needs no user or token. The format is OpenMetrics, or the Prometheus text format if the
+A node serves `/metrics` on the client port and the `--listen-metrics` port. The
+endpoint needs no user or token. The format is OpenMetrics, or Prometheus text if the
 `Accept` header prefers `text/plain`.
 
 Metric names are stable. The histogram buckets double from 16 microseconds to 8.4 seconds. Labels
-show member IDs in hexadecimal.
+show member IDs in hexadecimal. No metric shows the expiry of `--peer-client-cert-file`.
 
 `UPDATE_GOLDENFILES=1 cargo test -p althing-node --test api metrics` generates this page.
 ";
@@ -32,8 +32,8 @@ const TABLE_HEAD: &str = "
 const ETCD_INTRODUCTION: &str = "
 ## Under etcd's names
 
-These metrics have etcd's names, types, labels and units, so the dashboards and alerts of etcd's
-mixin and of kube-prometheus work unchanged. Only the bucket bounds differ.
+These metrics have etcd's names, types, labels and units, so most panels and alerts of etcd's
+mixin and kube-prometheus work unchanged. Only the bucket bounds differ.
 
 ";
 
