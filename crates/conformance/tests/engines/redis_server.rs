@@ -370,6 +370,17 @@ fn tokens_grow_though_the_server_forgets_everything() {
     });
 }
 
+#[test]
+#[ignore = "needs redis"]
+fn a_holder_notices_that_its_wait_queue_is_deleted() {
+    on_redis(&[], async |deployment| {
+        let lock = open(deployment).await.lock("lock");
+        let guard = lock.acquire().lease(LEASE).await.expect("the lock is free");
+        assert_eq!(command(deployment, &["DEL", "{althing}:line:lock:lock"]), "1");
+        assert_eq!(guard.lost_at_renewal().await, Loss::Removed);
+    });
+}
+
 /// A watcher reads again after a change, and then blocks until the next one.
 #[test]
 #[ignore = "needs redis"]

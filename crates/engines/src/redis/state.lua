@@ -45,6 +45,18 @@ local function vacate(claim)
   return 1
 end
 
+-- Returns the token, resource and role of a member. One whose wait queue was deleted externally
+-- excludes nobody, so it is removed.
+local function member(claim)
+  local place = root .. 'place:' .. claim
+  local token, line, role = unpack(call('HMGET', place, 'token', 'line', 'role'))
+  if token and not call('ZSCORE', root .. 'line:' .. line, claim) then
+    vacate(claim)
+    return
+  end
+  return token, line, role
+end
+
 local function remove(key)
   call('DEL', root .. 'entry:' .. key)
   call('ZREM', root .. 'entries', key)
@@ -113,7 +125,7 @@ end
 function operations.claims(lease)
   local claims = {}
   for _, claim in ipairs(call('SMEMBERS', root .. lease)) do
-    local line, role = unpack(call('HMGET', root .. 'place:' .. claim, 'line', 'role'))
+    local _, line, role = member(claim)
     claims[#claims + 1] = line and { claim, line, role } or nil
   end
   return claims
@@ -131,7 +143,7 @@ function operations.enter(claim, line, role, permits, lease, waits, payload)
     return { 0 }
   end
   local place = root .. 'place:' .. claim
-  local token = call('HGET', place, 'token')
+  local token = member(claim)
   if token then
     return standing(line, role, tonumber(token), '(' .. token, permits)
   end
@@ -154,7 +166,7 @@ function operations.enter(claim, line, role, permits, lease, waits, payload)
 end
 
 function operations.look(claim, line, role, permits)
-  local token = call('HGET', root .. 'place:' .. claim, 'token')
+  local token = member(claim)
   return token and standing(line, role, tonumber(token), '(' .. token, permits) or {}
 end
 
