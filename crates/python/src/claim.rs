@@ -1,6 +1,5 @@
 //! Locks, semaphores, elections, groups and barriers, and the guard of a held claim.
 
-use std::mem::ManuallyDrop;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -234,7 +233,7 @@ impl Guard {
     /// Gives the guard up without a release. Returns the ID of its lease, unless it is released.
     pub(crate) fn leak(&self) -> PyResult<impl Future<Output = Option<Arc<str>>> + use<>> {
         let guard = self.guard.handle().map_err(raise)?.take();
-        Ok(guard.map(|guard| Some(ManuallyDrop::new(guard?).lease().into())))
+        Ok(guard.map(|guard| Some(guard?.abandon())))
     }
 }
 

@@ -159,6 +159,24 @@ def test_an_unreleased_lock_outlasts_the_program_until_its_timeout(
         assert redis_lock(redis, name).locked()
 
 
+def test_no_renewal_at_the_exit_shortens_an_extended_lock(
+    redis: Redis, redis_url: str, name: str
+) -> None:
+    source = """
+        import atexit, redis, time
+        from althing.compat import redis_lock
+        lock = redis_lock(redis.Redis.from_url(url), name, timeout=2)
+        lock.acquire()
+        lock.extend(600)
+        # The exit takes longer than the interval of the renewals.
+        atexit._run_exitfuncs()
+        time.sleep(2)
+        """
+    with script(source, f"{redis_url}/3", name) as process:
+        assert process.communicate(timeout=TIMEOUT) == ("", "")
+    assert not redis_lock(redis, name).acquire(blocking_timeout=3)
+
+
 def test_an_outage_raises_the_exceptions_of_redis_py(tmp_path: Path) -> None:
     with servers.redis(tmp_path) as url:
         held = redis_lock(Redis.from_url(url), "a", timeout=2)

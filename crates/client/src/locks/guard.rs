@@ -1,5 +1,6 @@
 //! The guard of a held lock, permit, leadership or group membership.
 
+use std::mem::ManuallyDrop;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,6 +70,16 @@ impl Guard {
     /// Returns the engine's ID for the guard's lease.
     pub fn lease(&self) -> &str {
         &self.active_claim().session().lease().id
+    }
+
+    /// Gives the guard up without a release, and returns the ID of its lease. That is no longer
+    /// renewed, also for the other guards that share it.
+    #[doc(hidden)]
+    pub fn abandon(self) -> Arc<str> {
+        let guard = ManuallyDrop::new(self);
+        let session = guard.active_claim().session();
+        session.stop_renewing();
+        session.lease().id.clone()
     }
 
     /// Checks from local state whether the guard is still held. Sends no request.

@@ -171,6 +171,11 @@ impl Session {
         self.renewal_task.is_finished()
     }
 
+    /// Leaves the lease to expire.
+    pub(crate) fn stop_renewing(&self) {
+        self.renewal_task.abort();
+    }
+
     /// Waits until the session is lost.
     ///
     /// The renewal task watches the suspend-aware clock for all waiters. The timer here is a
