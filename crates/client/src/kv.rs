@@ -160,7 +160,8 @@ pub fn is_listed(name: &str, prefix: &str) -> bool {
 /// Returns the start of a [reserved](is_reserved) name. Every name with that start is reserved, so
 /// a listing can skip them all.
 pub fn reserved_prefix(name: &str) -> Option<&str> {
-    const RESERVED_PREFIXES: [&str; 16] = [
+    const RESERVED_PREFIXES: [&str; 18] = [
+        "althing/bindings/",
         "althing/crontabs/",
         "althing/decisions/",
         "althing/drains/",
@@ -175,6 +176,7 @@ pub fn reserved_prefix(name: &str) -> Option<&str> {
         "althing/shared/",
         "althing/task-",
         "althing/shares/",
+        "althing/transactions/",
         "althing/workers",
         "althing-transactions/",
     ];

@@ -71,8 +71,8 @@ async fn the_keys_of_althing_itself_are_neither_shown_nor_changed() {
     let (_folder, engine) = engine();
     let kv = Althing::connect(&engine).await.expect("the file opens").kv();
     let console = Console::start(&engine, &["--write"]);
-    let roots =
-        "althing/jobs althing/shares althing-transactions althing/decisions app/althing/jobs";
+    let roots = "althing/jobs althing/shares althing-transactions althing/decisions \
+                 althing/bindings althing/transactions app/althing/jobs";
     for key in roots.split(' ').map(|root| format!("{root}/a")) {
         let revision = kv.put(&key, "hunter2").await.expect("it is written");
         for route in
