@@ -212,8 +212,7 @@ impl Mode {
 /// it.
 fn root_certificate_file(mode: Mode, named: Option<String>) -> Result<Option<String>, Error> {
     let exists = |file: &String| Path::new(file).is_file();
-    let personal = std::env::var("HOME").ok().map(|home| format!("{home}/.postgresql/root.crt"));
-    let file = named.or_else(|| personal.filter(exists)).filter(|file| file != "system");
+    let file = named.or_else(|| personal_file("root.crt")).filter(|file| file != "system");
     let mut system =
         std::env::var("SSL_CERT_FILE").into_iter().chain(SYSTEM_CA_BUNDLES.map(str::to_owned));
     let required = match mode {
@@ -227,6 +226,12 @@ fn root_certificate_file(mode: Mode, named: Option<String>) -> Result<Option<Str
         Error::new(ErrorKind::Input, message)
             .with_hint("set `sslrootcert` to the CA certificate file")
     })
+}
+
+/// Returns one of the files that libpq reads by default, if it exists.
+fn personal_file(name: &str) -> Option<String> {
+    let file = format!("{}/.postgresql/{name}", std::env::var("HOME").ok()?);
+    Path::new(&file).is_file().then_some(file)
 }
 
 fn read_roots(file: String) -> Result<Authorities, Error> {
@@ -253,6 +258,7 @@ fn revoke(
         }
         !is_missing
     };
+    let file = file.or_else(|| personal_file("root.crl").filter(|_| folder.is_none()));
     let mut files = Vec::from_iter(file.filter(exists));
     if let Some(folder) = folder.filter(exists) {
         let failed = |error| unreadable(&folder).with_source(error);
