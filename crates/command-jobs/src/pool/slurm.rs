@@ -101,3 +101,24 @@ pub(super) async fn run_slurm_program(program: &str, arguments: &[&str]) -> Resu
         Ok(Ok(output)) => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_the_flags_of_srun_choose_the_place_of_a_step() {
+        for (line, is_placed) in [
+            ("sort", true),
+            ("-n 2 sort -r", true),
+            ("-l grep -w x", true),
+            ("-n 2 -N 2 sort", false),
+            ("--exact sort", false),
+        ] {
+            let mut wrapper = std::process::Command::new("sh");
+            wrapper.args(["-c", include_str!("srun.sh"), "srun", "--label"]).args(line.split(' '));
+            let output = wrapper.env("ALTHING_SRUN", "echo").output().expect("a shell");
+            let passed = String::from_utf8_lossy(&output.stdout);
+            assert!(passed.ends_with(&format!("{line}\n")), "{passed}");
+            assert_eq!(passed.contains("--nodelist="), is_placed, "{passed}");
+        }
+    }
+}

@@ -4,6 +4,9 @@
 for word; do
     case $word in
     -[Nwxr]* | --node* | --excl* | --exact | --relative* | --jobid*) exec "$ALTHING_SRUN" "$@" ;;
+    -*) ;;
+    # The flags after the program are its own.
+    *) command -v "$word" >/dev/null && break ;;
     esac
 done
 exec "$ALTHING_SRUN" --overlap --nodes=1 --nodelist="$SLURMD_NODENAME" "$@"
