@@ -9,6 +9,7 @@ use althing::queue::{
     self, Consumer, ConsumerBuilder, Counts, Feature, GroupName, Message, Peeked, Policy, Settled,
     Stage, State,
 };
+use althing::tasks::binding::send_submission;
 use althing::{Althing, Error, ErrorKind};
 use futures_util::{FutureExt as _, TryStreamExt as _};
 use pyo3::prelude::*;
@@ -154,7 +155,7 @@ impl Queue {
     /// Returns whether the task is new.
     fn send_task(&self, py: Python<'_>, message: Fields<Outgoing>) -> PyResult<Call> {
         let message = Message::from(message.0);
-        self.write(py, async |queue| Ok(queue.send_task(message).await?.stored > 0))
+        self.write(py, async |queue| send_submission(&queue, message).await)
     }
 
     /// Returns `None` after the wait.

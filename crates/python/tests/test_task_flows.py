@@ -368,3 +368,10 @@ def test_a_test_sees_states_and_the_callback_for_a_failure(
     monkeypatch.setattr(Tasks, "eager", True)
     done = report.submit("May")
     assert (done.cancel(), twice.submit(1).cancel(), done.result(0)) == (False, False, "May")
+
+
+def test_a_broker_refuses_a_task_with_a_result(nats_url: str, name: str) -> None:
+    on_broker = Tasks(name, nats_url)
+    with pytest.raises(althing.Unsupported, match="a broker has none"):
+        on_broker.task(name="kept", keep_result=60)(lambda: None).submit()
+    assert on_broker.task(name="plain")(lambda: None).send()

@@ -28,7 +28,7 @@ use std::time::Duration;
 use althing_client::Client;
 use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
-use althing_work::queue::{Feature, Message, Queue, Sent};
+use althing_work::queue::{Message, Queue, Sent};
 pub use attempts::DeadTask;
 pub use cause::Cause;
 pub use flow::{Flow, Step};
@@ -44,7 +44,7 @@ use serde::de::DeserializeOwned;
 pub use tracking::{State, Status, Submitted};
 
 use self::envelope::{Extras, FIRST_VERSION};
-use self::tracking::Tracker;
+use self::tracking::{Tracker, send_submission};
 
 /// The parts from which the binding for Python makes its own tasks.
 #[doc(hidden)]
@@ -55,7 +55,7 @@ pub mod binding {
     pub use super::followed::{Followed, Start, Try};
     pub use super::registry::{FRAMEWORK_TASK, UNKNOWN_TASK_REASON};
     pub use super::stall::Stall;
-    pub use super::tracking::{Handover, Tracker, cancel_message};
+    pub use super::tracking::{Handover, Tracker, cancel_message, send_submission};
     pub use super::value::Value;
 }
 
@@ -191,12 +191,7 @@ impl Sending {
     pub async fn submit(self, keep: Duration) -> Result<Submitted, Error> {
         let Self { tasks, message, .. } = self;
         let message = with_record(message?, keep)?;
-        if !tasks.queue().guarantees().await?.supports(Feature::Peek) {
-            let message = "a record needs an engine with keys, and a broker has none";
-            return Err(Error::new(ErrorKind::Unsupported, message));
-        }
-
-        let is_new = tasks.queue().send_task(message.clone()).await?.stored > 0;
+        let is_new = send_submission(&tasks.queue(), message.clone()).await?;
         let tracker = Tracker::of_sent(&tasks.client, &tasks.name, &message, is_new).await?;
         Ok(Submitted::new(&tasks.client, tracker))
     }

@@ -23,7 +23,7 @@ use tokio::time::sleep;
 
 pub use self::place::cancel_message;
 pub use self::status::{State, Status};
-pub use self::task::Handover;
+pub use self::task::{Handover, send_submission};
 use super::envelope::Envelope;
 use super::flow::Plan;
 use super::record::{Record, Records};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_client::{Client, logging};
-use althing_engine_api::Error;
+use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
-use althing_work::queue::{Message, Stage};
+use althing_work::queue::{Feature, Message, Queue, Stage};
 use tokio::time::timeout;
 
 use super::place::{self, Place};
@@ -18,6 +18,18 @@ use crate::tasks::sequel;
 
 /// How much later than a transaction's task another can be sent, and still commit before it.
 const RACE_TIME: Duration = Duration::from_secs(60);
+
+/// Sends a task that can have a record, and returns whether it is new.
+#[compile_once]
+pub async fn send_submission(queue: &Queue, message: Message) -> Result<bool, Error> {
+    let is_broker = !queue.guarantees().await?.supports(Feature::Peek);
+    if is_broker && Envelope::parse(&message.body).is_ok_and(|task| task.record.is_some()) {
+        let fault = "a record needs an engine with keys, and a broker has none";
+        return Err(Error::new(ErrorKind::Unsupported, fault)
+            .with_hint("send the task without a result, or use a database"));
+    }
+    Ok(queue.send_task(message).await?.stored > 0)
+}
 
 /// What has become of the message of a submission.
 #[derive(Clone, Debug)]
