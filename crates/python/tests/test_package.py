@@ -62,6 +62,8 @@ def test_the_ring_agrees_with_the_command() -> None:
     zoned = althing.Ring([althing.Node(name, zone=name[0]) for name in ["x1", "x2", "y1"]])
     assert all("y1" in zoned.replicas(key, 2) for key in keys)
     assert althing.Ring([]).owner(b"key") is None
+    with pytest.warns(UserWarning, match="for weights"):
+        althing.Ring({"a": 1, "b": 2})
     with pytest.raises(althing.InvalidInput):
         althing.Ring(["a", "a"])
 

@@ -1,6 +1,7 @@
 """Consistent hashing."""
 
-from collections.abc import Iterable
+import warnings
+from collections.abc import Iterable, Mapping
 
 from . import _althing
 from ._base import encode
@@ -14,6 +15,11 @@ class Ring:
     """
 
     def __init__(self, nodes: Iterable[str | Node]) -> None:
+        # The numbers can also be ports, so they are not taken for weights.
+        if isinstance(nodes, Mapping) and any(isinstance(it, int | float) for it in nodes.values()):
+            hint = "write `Node(name, weight=...)` for weights, or else `list(nodes)`"
+            warnings.warn(f"a ring ignores the values of a mapping ({hint})", stacklevel=2)
+
         self.nodes = tuple(Node(node) if isinstance(node, str) else node for node in nodes)
         self._native = _althing.Ring(self.nodes)
 
