@@ -23,7 +23,8 @@ const PROVIDED_VARIABLES: &str = "\
     PARALLEL_SEQ PARALLEL_JOBSLOT ALTHING_JOB ALTHING_SEQ ALTHING_ATTEMPT ALTHING_TOKEN";
 
 /// The programs whose first argument is a script, without the number of their version.
-const INTERPRETERS: &str = "Rscript bash dash julia lua node perl php python ruby sh zsh";
+const INTERPRETERS: &str =
+    "Rscript awk bash dash gawk jq julia lua mawk node perl php python ruby sed sh zsh";
 
 /// Returns the paths of the programs and scripts that the command names.
 pub fn scripts(description: &Description) -> Vec<Text> {

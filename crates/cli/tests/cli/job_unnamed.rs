@@ -56,6 +56,18 @@ fn the_results_of_an_older_script_stay_only_on_request() {
 }
 
 #[test]
+fn the_file_of_awk_is_a_script() {
+    let site = Site::new();
+    site.bash("echo 'BEGIN { exit ARGV[1] }' >tool");
+    let line = "althing run awk -f tool ::: 0 1";
+    assert_eq!(site.enter(line).0, Some(1));
+
+    site.bash("echo 'BEGIN {}' >tool");
+    let (code, _, said) = site.enter(line);
+    assert!(code == Some(2) && said.contains("older version of its script"), "{said}");
+}
+
+#[test]
 fn a_new_file_or_an_emptied_log_is_no_edit() {
     let site = Site::new();
     site.bash("touch ran");
