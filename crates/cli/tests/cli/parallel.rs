@@ -141,6 +141,12 @@ fn everyday_uses_give_the_result_of_gnu_parallel() {
 }
 
 #[test]
+fn a_sweep_has_the_combination_of_its_empty_words() {
+    let output = run_althing("@ @@ echo [{1}{2}] ::: '' a ::: '' b");
+    assert!(output.stdout.starts_with(b"[]\n[b]\n[a]\n[ab]\n"), "{output:?}");
+}
+
+#[test]
 fn other_uses_are_refused_with_what_to_write() {
     for (line, advice) in REFUSED {
         let output = run_althing(line);

@@ -126,6 +126,7 @@ impl Sources {
         let mut names = Vec::new();
         let mut groups = Vec::new();
         let mut is_first = true;
+        let mut has_only_words = true;
 
         for group in self.0 {
             let mut lists = Vec::new();
@@ -133,6 +134,7 @@ impl Sources {
             for list in group {
                 let skips = std::mem::take(&mut is_first) && reading.skips_first;
                 let keeps_blank = reading.keeps_empty_words && matches!(list, List::Words(_));
+                has_only_words &= keeps_blank;
 
                 let mut rows = list.open(reading, skips)?;
                 let separator = reading.separator;
@@ -162,7 +164,7 @@ impl Sources {
         let join = if reading.links_all { pair_repeating } else { cartesian_product };
         let rows = groups.try_fold(first, join)?;
         let separator = reading.separator;
-        Ok((names, Box::new(rows.filter(move |row| !is_blank(row, separator)))))
+        Ok((names, Box::new(rows.filter(move |row| has_only_words || !is_blank(row, separator)))))
     }
 }
 
