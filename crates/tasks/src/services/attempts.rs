@@ -38,7 +38,7 @@ pub(super) struct Attempts {
     /// Whether its service has promised a callback.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(super) is_accepted: bool,
-    /// Whether an attempt has passed its time limit, and so can still run.
+    /// Whether an attempt has passed its time limit or lost its connection, and so can still run.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(super) was_overdue: bool,
 }
@@ -49,6 +49,8 @@ pub(super) enum AttemptEvent {
     Answered(StepAnswer),
     /// It has failed, and the service asks for this pause.
     Deferred(String, Duration),
+    /// Its connection has broken, so the service may have the request.
+    Broken(String),
     /// The task is in its queue, or the wait has begun.
     Sent,
     /// The service answers through a callback.
@@ -109,7 +111,7 @@ impl Record {
         let callback_time = branch.callback_time().unwrap_or_default();
         let timeout = branch.timeout(operation);
         let is_latest = self.attempts_for(call) == seen;
-        let is_slow = matches!(event, AttemptEvent::Overdue { .. });
+        let is_unanswered = matches!(event, AttemptEvent::Overdue { .. } | AttemptEvent::Broken(_));
         let is_queued = matches!(event, AttemptEvent::Overdue { is_queued: true });
 
         let least_pause = match event {
@@ -135,7 +137,8 @@ impl Record {
                 Ok(Some(shorten_reason(&reason)))
             }
             AttemptEvent::Answered(StepAnswer::Refused(error) | StepAnswer::Failed(error))
-            | AttemptEvent::Deferred(error, _) => Err(error),
+            | AttemptEvent::Deferred(error, _)
+            | AttemptEvent::Broken(error) => Err(error),
             AttemptEvent::Overdue { .. } if seen.is_accepted => {
                 Err(format!("no callback within {callback_time:?}"))
             }
@@ -161,7 +164,7 @@ impl Record {
                 // With the same number, the queue drops a second message while the first waits.
                 let serial = seen.serial.wrapping_add((!is_queued).into());
                 let attempts =
-                    Attempts { serial, was_overdue: seen.was_overdue || is_slow, ..seen };
+                    Attempts { serial, was_overdue: seen.was_overdue || is_unanswered, ..seen };
                 self.record_failure(attempts, shorten_reason(&error), least_pause);
             }
             Err(_) => return false,

@@ -55,7 +55,10 @@ impl HttpCaller {
         let event = match response {
             Ok(event) => event,
             Err(error) if error.is_timeout() => AttemptEvent::Overdue { is_queued: false },
-            Err(error) => AttemptEvent::Answered(StepAnswer::Failed(root_cause(error))),
+            Err(error) if error.is_connect() || error.is_builder() => {
+                AttemptEvent::Answered(StepAnswer::Failed(root_cause(error)))
+            }
+            Err(error) => AttemptEvent::Broken(root_cause(error)),
         };
 
         let label = match event {

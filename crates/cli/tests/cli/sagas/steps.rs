@@ -9,8 +9,10 @@ use althing::services::{Action, Coordinator, Operation, Plan, Repair};
 use althing::tasks::Task;
 use althing::transaction::Barrier;
 use althing::work::{Attempt, Failure, Worker};
+use althing_testbed::free_port;
 use serde_json::json;
 use serde_json::value::RawValue;
+use tokio::net::TcpListener;
 
 use super::{BRIEF, Service, ends, fails_with, plan, running, until};
 
@@ -100,6 +102,28 @@ async fn a_repair_withdraws_a_task_without_a_coordinator_and_names_one_that_runs
         let repaired = client.repair_and_report(id, &settle).await.expect("it is due");
         let counts = althing.queue(id).counts().await.expect("a response");
         assert_eq!((&repaired.unanswered[..], counts.ready + counts.leased), (unanswered, 0));
+    }
+}
+
+#[tokio::test]
+async fn a_repair_names_a_call_whose_connection_has_broken() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let breaking = listener.local_addr().expect("a local address").port();
+    tokio::spawn(async move {
+        while let Ok((connection, _)) = listener.accept().await {
+            let _ = connection.readable().await;
+        }
+    });
+
+    let coordinator = running(&Althing::in_memory());
+    let settle = Repair::settle(Operation::Do, 0, "in cash", None);
+    let pause = Duration::from_secs(3600);
+    for (id, port, unanswered) in [("broken", breaking, 1), ("closed", free_port(), 0)] {
+        let step = Action::new(format!("http://127.0.0.1:{port}/")).backoff(pause, pause);
+        coordinator.start(id, plan([step])).await.expect("it is valid");
+        fails_with(&coordinator, id, "").await;
+        let repaired = coordinator.repair_and_report(id, &settle).await.expect("it is due");
+        assert_eq!(repaired.unanswered.len(), unanswered, "{id}");
     }
 }
 
