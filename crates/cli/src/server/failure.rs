@@ -146,9 +146,9 @@ fn explain_open_error(data: &Path, error: &OpenError) -> (&'static str, &'static
         {
             (
                 "the data folder has no initial-settings.json, and does not fit these settings",
-                "start it with the --name, --initial-cluster and --cluster-token that created \
-                 it, or with --join if it joined. The default token of an import or a restore is \
-                 althing-cluster",
+                "start it with the --name, --initial-cluster, --cluster-token and --write-quorum \
+                 that created it, or with --join if it joined. The default token of an import or a \
+                 restore is althing-cluster",
             )
         }
         OpenError::OtherCluster { .. } | OpenError::OtherNode { .. } => (

@@ -40,7 +40,7 @@ Examples:
   althing queue run mail --time-limit 2m -- ./handler
   althing queue run urgent mail reports --slots 8 --attempts 10 -- ./handler")]
 pub(crate) struct RunArguments {
-    /// Names of the queues; a later one is served while the earlier ones have no ready message
+    /// Names of the queues; a later one is served while the earlier ones have nothing to run
     #[arg(value_name = "QUEUE", required = true, value_delimiter = ',')]
     queues: Vec<String>,
     /// Consumer group; every group gets every message
