@@ -168,14 +168,14 @@ async fn a_variable_of_libpq_takes_effect_or_stops_the_command() {
 }
 
 #[test]
-fn the_default_revocation_list_of_libpq_is_read() {
+fn a_damaged_default_revocation_list_of_libpq_gets_a_warning() {
     let (code, _, errors) = Site::new().enter(&format!(
         "althing certificate authority --folder .postgresql; cp .postgresql/{{ca,root}}.crt; \
          echo damaged >.postgresql/root.crl; \
          HOME=$PWD althing kv get a --engine postgres://127.0.0.1:{}/a",
         free_port()
     ));
-    assert!(code != Some(0) && errors.contains("root.crl"), "{errors}");
+    assert!(code == Some(5) && errors.contains("root.crl"), "{errors}");
 }
 
 #[test]

@@ -250,6 +250,14 @@ fn revoke(
     let unreadable = |path: &str| {
         Error::new(ErrorKind::Input, format!("the revocation lists in `{path}` cannot be read"))
     };
+    if let (None, None, Some(path)) = (&file, &folder, personal_file("root.crl")) {
+        // Nobody has asked for this file, and libpq passes over one that it cannot read.
+        if revoke(authorities, Some(path.clone()), None).is_err() {
+            logging::warn!(path, "the revocation lists cannot be read");
+        }
+        return Ok(());
+    }
+
     // A missing file or folder only causes a warning, because libpq accepts it too.
     let exists = |path: &String| {
         let is_missing = matches!(Path::new(path).try_exists(), Ok(false));
@@ -258,7 +266,6 @@ fn revoke(
         }
         !is_missing
     };
-    let file = file.or_else(|| personal_file("root.crl").filter(|_| folder.is_none()));
     let mut files = Vec::from_iter(file.filter(exists));
     if let Some(folder) = folder.filter(exists) {
         let failed = |error| unreadable(&folder).with_source(error);
