@@ -23,8 +23,10 @@ const PROVIDED_VARIABLES: &str = "\
     PARALLEL_SEQ PARALLEL_JOBSLOT ALTHING_JOB ALTHING_SEQ ALTHING_ATTEMPT ALTHING_TOKEN";
 
 /// The programs whose first argument is a script, without the number of their version.
-const INTERPRETERS: &str =
-    "Rscript awk bash dash gawk jq julia lua mawk node perl php python ruby sed sh zsh";
+const INTERPRETERS: &str = "Rscript bash dash julia lua node perl php python ruby sh zsh";
+
+/// The programs that take their script with `-f`.
+const FILTERS: &str = "awk gawk jq mawk sed";
 
 /// Returns the paths of the programs and scripts that the command names.
 pub fn scripts(description: &Description) -> Vec<Text> {
@@ -42,7 +44,29 @@ pub fn scripts(description: &Description) -> Vec<Text> {
         }
     };
 
-    words.filter(|word| !word.is_empty() && !word.starts_with(b"-")).filter_map(path_of).collect()
+    let operands = words.filter(|word| !word.is_empty() && !word.starts_with(b"-"));
+    operands.filter_map(path_of).chain(scripts_of_filters(description)).collect()
+}
+
+fn scripts_of_filters(description: &Description) -> Vec<Text> {
+    let line = Vec::from_iter(description.command.iter().map(|word| &word.0[..])).join(&b' ');
+    let is_filter = |word: &[u8]| {
+        let program = word.rsplit(|byte| *byte == b'/').next();
+        FILTERS.split(' ').any(|name| program == Some(name.as_bytes()))
+    };
+
+    let mut scripts = Vec::new();
+    for command in line.split(|byte| b"|;&\n".contains(byte)) {
+        let mut words = name_and_path_tokens(command).skip_while(|word| !is_filter(word));
+        while let Some(word) = words.next() {
+            let script = match word {
+                b"-f" | b"--file" | b"--from-file" => words.next(),
+                _ => word.strip_prefix(b"-f"),
+            };
+            scripts.extend(script.map(|path| Text(path.into())));
+        }
+    }
+    scripts
 }
 
 /// Returns the existing files that the command names, except after `>`.

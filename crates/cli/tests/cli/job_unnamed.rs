@@ -57,14 +57,16 @@ fn the_results_of_an_older_script_stay_only_on_request() {
 
 #[test]
 fn the_file_of_awk_is_a_script() {
-    let site = Site::new();
-    site.bash("echo 'BEGIN { exit ARGV[1] }' >tool");
-    let line = "althing run awk -f tool ::: 0 1";
-    assert_eq!(site.enter(line).0, Some(1));
+    for command in ["awk -f tool", "awk -F , -v a=1 -ftool", r#"'awk -f "tool" {}'"#] {
+        let site = Site::new();
+        site.bash("echo 'BEGIN { exit ARGV[1] }' >tool");
+        let line = format!("althing run {command} ::: 0 1");
+        assert_eq!(site.enter(&line).0, Some(1));
 
-    site.bash("echo 'BEGIN {}' >tool");
-    let (code, _, said) = site.enter(line);
-    assert!(code == Some(2) && said.contains("older version of its script"), "{said}");
+        site.bash("echo 'BEGIN {}' >tool");
+        let (code, _, said) = site.enter(&line);
+        assert!(code == Some(2) && said.contains("older version of its script"), "{said}");
+    }
 }
 
 #[test]
