@@ -16,9 +16,6 @@ use crate::mix::Switch;
 use crate::world::{self, has, require};
 
 pub(super) const CHARGE: usize = 1;
-/// The faults by which a task can reach its queue or its worker after it was withdrawn.
-const LATE_ARRIVALS: &[Switch] =
-    &[Switch::Freezes, Switch::LateReplies, Switch::LateRequests, Switch::DoubledRequests];
 
 static BOOKS: Mutex<BTreeMap<Step, Account>> = Mutex::new(BTreeMap::new());
 
@@ -127,7 +124,8 @@ fn start(step: Step, operation: Operation, process: &str) -> u32 {
 
     let settled = account(step).settled.filter(|(settled, _)| *settled == operation);
     if let Some((_, time)) = settled {
-        let is_excused = world::has_met(LATE_ARRIVALS);
+        let is_excused =
+            world::has_met(&[Switch::Freezes, Switch::LateReplies, Switch::LateRequests]);
         require!(SettledCallRests, is_excused, "{step:?} was settled at {time:?}");
     }
 
