@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 
 use super::address::{is_task, is_wait};
 use super::machines::Call;
+use super::pivot::LATE_REQUEST_WINDOW;
 use super::record::{Record, unix_time};
 use super::{FailingCall, Operation, body};
 use crate::tasks::step::{RESULT_BYTES_MAX, StepAnswer};
@@ -41,6 +42,9 @@ pub(super) struct Attempts {
     /// Whether an attempt has passed its time limit or lost its connection, and so can still run.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(super) was_overdue: bool,
+    /// Until when a send without a response can still store the task, in Unix seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    late_send_until: Option<u64>,
 }
 
 /// What has become of an attempt.
@@ -52,7 +56,11 @@ pub(super) enum AttemptEvent {
     /// Its connection has broken, so the service may have the request.
     Broken(String),
     /// The task is in its queue, or the wait has begun.
-    Sent,
+    Sent {
+        was_retried: bool,
+        /// Whether the queue already had a message of the task's batch.
+        has_duplicate: bool,
+    },
     /// The service answers through a callback.
     Accepted,
     /// The time limit has passed.
@@ -64,6 +72,11 @@ pub(super) enum AttemptEvent {
 impl Attempts {
     pub(super) const fn wait_end(&self) -> Duration {
         Duration::from_millis(self.until)
+    }
+
+    /// Returns whether its task can return after a withdrawal, which frees the message's ID.
+    pub(super) fn awaits_late_send(&self) -> bool {
+        self.late_send_until.is_some_and(|end| unix_time().as_secs() < end)
     }
 
     /// Makes the next attempt due now.
@@ -88,6 +101,7 @@ impl Record {
             until: 0,
             is_accepted: false,
             was_overdue: false,
+            late_send_until: None,
         };
         self.attempts.iter().copied().find(|attempts| attempts.call == call).unwrap_or(first)
     }
@@ -146,11 +160,16 @@ impl Record {
                 Err(format!("no worker has finished the task within {timeout:?}"))
             }
             AttemptEvent::Overdue { .. } => Err(format!("no answer within {timeout:?}")),
-            AttemptEvent::Sent if is_latest => {
-                self.set_attempts(Attempts { is_sent: true, ..seen.with_wait(timeout) });
+            AttemptEvent::Sent { was_retried, has_duplicate } if is_latest => {
+                // Unless the task was overdue, a duplicate comes from a turn that has no response.
+                let may_recur = was_retried || has_duplicate && !seen.was_overdue;
+                let window_end = (unix_time() + LATE_REQUEST_WINDOW).as_secs();
+                let late_send_until = may_recur.then_some(window_end).or(seen.late_send_until);
+                let waiting = seen.with_wait(timeout);
+                self.set_attempts(Attempts { is_sent: true, late_send_until, ..waiting });
                 return true;
             }
-            AttemptEvent::Sent => return false,
+            AttemptEvent::Sent { .. } => return false,
             AttemptEvent::Accepted => return self.await_callback(seen, callback_time),
         };
 

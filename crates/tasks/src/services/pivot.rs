@@ -11,8 +11,8 @@ use super::Operation;
 use super::machines::Call;
 use super::record::{Record, unix_time};
 
-/// How long after the end of its attempt a request may still reach a service.
-const LATE_REQUEST_WINDOW: Duration = Duration::from_secs(300);
+/// How long after the end of its attempt a request may still reach a service or the engine.
+pub(super) const LATE_REQUEST_WINDOW: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PivotRequests {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use althing_client::{Client, logging};
 use althing_engine_api::Error;
 use althing_engine_api::sync::Mutex;
-use althing_work::queue::{Message, Queue, check_message};
+use althing_work::queue::{Message, Queue, Sent, check_message};
 use tokio::time::timeout;
 
 use crate::batcher::Batcher;
@@ -22,7 +22,7 @@ const KNOWN_QUEUES_MAX: usize = 256;
 pub(super) struct BatchSender {
     pub(super) client: Client,
     /// One for each queue, so that a blocked queue holds up no other.
-    batchers: Mutex<BTreeMap<String, Arc<Batcher<Message, ()>>>>,
+    batchers: Mutex<BTreeMap<String, Arc<Batcher<Message, Sent>>>>,
 }
 
 impl BatchSender {
@@ -30,7 +30,8 @@ impl BatchSender {
         Self { client: client.clone(), batchers: Mutex::default() }
     }
 
-    pub(super) async fn send(&self, queue: &str, message: Message) -> Result<(), Error> {
+    /// Returns the counts of the message's whole batch.
+    pub(super) async fn send(&self, queue: &str, message: Message) -> Result<Sent, Error> {
         // An invalid message must not fail its batch.
         check_message(self.client.queues().await?.guarantees(), &message)?;
         let bytes = message.size();
@@ -48,7 +49,7 @@ impl BatchSender {
         }
     }
 
-    fn batcher(&self, queue: &str) -> Arc<Batcher<Message, ()>> {
+    fn batcher(&self, queue: &str) -> Arc<Batcher<Message, Sent>> {
         let mut batchers = self.batchers.lock();
         if batchers.len() > KNOWN_QUEUES_MAX {
             batchers.retain(|_, batcher| Arc::strong_count(batcher) > 1);
@@ -58,7 +59,7 @@ impl BatchSender {
     }
 }
 
-async fn send_all(queue: Queue, messages: Vec<Message>) -> Vec<Result<(), Error>> {
+async fn send_all(queue: Queue, messages: Vec<Message>) -> Vec<Result<Sent, Error>> {
     let count = messages.len();
-    vec![queue.send_all(messages).await.map(drop); count]
+    vec![queue.send_all(messages).await; count]
 }

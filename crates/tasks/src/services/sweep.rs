@@ -226,7 +226,7 @@ impl<'a> Sweep<'a> {
         let turns = Queue::new(&self.post.client, TURNS_QUEUE);
         // The routines of an earlier release cannot look an ID up, but drop a second message.
         if !turns.guarantees().await?.supports(Feature::Replace) {
-            return self.post.send(TURNS_QUEUE, Message::new(id).id(turn)).await.map(|()| true);
+            return self.post.send(TURNS_QUEUE, Message::new(id).id(turn)).await.map(|_| true);
         }
 
         let _one_by_one = self.lookups.acquire().await;

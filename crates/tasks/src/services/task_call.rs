@@ -50,9 +50,14 @@ impl CallTicket {
         let mut message = Message::new(format::encode_call(name, fields)).id(self.message_id());
         message.headers = context.0;
         let message = message.header(TICKET_HEADER, ticket);
-        retry_transient_or_full(|| post.send(queue, message.clone()))
-            .await
-            .map(|()| AttemptEvent::Sent)
+
+        let mut requests = 0;
+        let sent = retry_transient_or_full(|| {
+            requests += 1;
+            post.send(queue, message.clone())
+        })
+        .await?;
+        Ok(AttemptEvent::Sent { was_retried: requests > 1, has_duplicate: sent.duplicates > 0 })
     }
 
     /// Looks for the message after its time limit.

@@ -218,7 +218,7 @@ impl<'a> Turn<'a> {
 
     /// A repair can have looked for these messages before they arrived.
     async fn withdraw_late_sends(self, record: &mut Record, events: &[(Attempts, AttemptEvent)]) {
-        let sent = events.iter().filter(|(_, event)| matches!(event, AttemptEvent::Sent));
+        let sent = events.iter().filter(|(_, event)| matches!(event, AttemptEvent::Sent { .. }));
         record.attempts.extend(sent.map(|(attempts, _)| *attempts));
         withdraw_tasks(&self.shared.client, self.id, record).await;
     }
@@ -304,7 +304,9 @@ impl<'a> Turn<'a> {
             Ok(Address::Wait(_)) if attempts.is_sent => {
                 at_once(Some(AttemptEvent::Answered(StepAnswer::Done(None))))
             }
-            Ok(Address::Wait(_)) => at_once(Some(AttemptEvent::Sent)),
+            Ok(Address::Wait(_)) => {
+                at_once(Some(AttemptEvent::Sent { was_retried: false, has_duplicate: false }))
+            }
             Ok(Address::Http(url)) => {
                 self.http.call(url, record.patience(attempts.call), request).boxed()
             }

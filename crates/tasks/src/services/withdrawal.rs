@@ -33,7 +33,7 @@ pub(super) async fn is_unanswered(client: &Client, id: &str, record: &Record, ca
     let may_be_starting = !is_held_back && attempts.wait_end() <= unix_time();
 
     match Address::parse(record.address(call).unwrap_or_default()) {
-        _ if attempts.is_accepted => true,
+        _ if attempts.is_accepted || attempts.awaits_late_send() => true,
         Ok(Address::Http(_)) => attempts.was_overdue || may_be_starting,
         Ok(Address::Task { queue, .. }) => {
             let message = CallTicket::new(id, record, attempts).message_id();

@@ -64,6 +64,12 @@ fn every_seed_keeps_the_rules() {
     check(first..first + count);
 }
 
+/// The soak has found this run, in which a task returned after an operator had settled its call.
+#[test]
+fn a_doubled_send_gets_a_warning() {
+    check(34_242..34_243);
+}
+
 macro_rules! soak {
     ($($test:ident $seeds:expr;)*) => {$(
         #[test]
