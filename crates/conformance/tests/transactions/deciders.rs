@@ -104,8 +104,9 @@ pub(crate) async fn another_database_under_the_same_name_decides_nothing(bank: B
     let cluster = servers::althing("raft");
     let (server, _) = bank.databases().await;
     for (log, is_file) in [(bank.log("names"), false), (format!("{}/names", cluster.url()), true)] {
-        let sweep_with = async |place: &str| {
-            let builder = Transactions::with_log(&log).database(&server);
+        let sweep = async |place: &str, has_server: bool| {
+            let builder = Transactions::with_log(&log);
+            let builder = if has_server { builder.database(&server) } else { builder };
             let builder = if is_file {
                 let url = bank.log(place).replace("file:", "sqlite:");
                 builder.database(&Sqlite::connect("notes", &url).await.expect("a file"))
@@ -116,12 +117,15 @@ pub(crate) async fn another_database_under_the_same_name_decides_nothing(bank: B
             let transactions = builder.open().await?;
             transactions.sweep().await.map(|_| transactions)
         };
+        let sweep_with = async |place: &str| sweep(place, true).await;
         // With nothing in doubt, a database can be replaced.
         retry(async || sweep_with("old").await).await;
         let id = retry(async || sweep_with("new").await).await.begin(Protocol::LastAgent).id();
         // The last sweep of the manager has ended once the log opens again.
         retry(async || Transactions::with_log(&log).open().await).await;
         bank.in_postgres(&format!("BEGIN; PREPARE TRANSACTION 'althing:{id}:1@notes'")).await;
+        // A sweep that lacks the server sees no doubt.
+        retry(async || sweep("old", false).await).await;
         let wrong = retry(async || sweep_with("old").await).await;
         let report = format!("{:?}", wrong.sweep().await);
         assert!(report.contains("another database under the name `notes`"), "{log}: {report}");

@@ -110,6 +110,16 @@ impl FencedRange {
         Ok(found.kvs.first().map(|it| String::from_utf8_lossy(&it.value).into_owned()))
     }
 
+    /// Returns the names for which [`Self::bind`] has stored a value.
+    #[doc(hidden)]
+    #[compile_once]
+    pub async fn bound_names(&self) -> Result<Vec<String>, Error> {
+        let prefix = self.binding_key("");
+        let found = self.store.range(get_prefix(&prefix)).await?;
+        let names = found.kvs.iter().map(|it| String::from_utf8_lossy(&it.key[prefix.len()..]));
+        Ok(names.map(String::from).collect())
+    }
+
     /// Stores a value apart from the entries. Returns `false` if this writer is fenced.
     #[doc(hidden)]
     #[compile_once]

@@ -26,15 +26,20 @@ impl DatabaseBindings {
         Self { token: format!("{:016x}", rand::random::<u64>()), attempts: Mutex::default() }
     }
 
-    /// Ties the name to this database, which is safe only while no branch is in doubt. A failure
-    /// stops nothing, because a standby takes part too.
-    pub(super) async fn bind_name(&self, log: &dyn DecisionLog, database: &dyn Resolver) {
+    /// Ties the name to this database, which is safe only while no branch of the `registered`
+    /// databases is in doubt. A failure stops nothing, because a standby takes part too.
+    pub(super) async fn bind_name(
+        &self,
+        log: &dyn DecisionLog,
+        database: &dyn Resolver,
+        registered: &[&str],
+    ) {
         let name = database.name();
         if self.attempts.lock().get(name) == Some(&true) {
             return;
         }
 
-        let result = ensure_bound(log, database, &self.token).await;
+        let result = ensure_bound(log, database, &self.token, registered).await;
         let before = self.attempts.lock().insert(name.to_owned(), result.is_ok());
         if let (Err(error), None) = (result, before) {
             logging::warn!(%error, "cannot tie the name `{name}` to its database; sweeps retry");
@@ -71,13 +76,29 @@ async fn ensure_bound(
     log: &dyn DecisionLog,
     database: &dyn Resolver,
     token: &str,
+    registered: &[&str],
 ) -> Result<(), Error> {
-    if is_bound_database(log, database).await?.is_some_and(|is_same| is_same || log.is_shared()) {
-        return Ok(());
+    match is_bound_database(log, database).await? {
+        None => {}
+        Some(false) if !log.is_shared() => require_all_databases(log, registered).await?,
+        Some(_) => return Ok(()),
     }
+
     let added = database.add_lasting_marker(&binding_marker(log, database, token)).await;
     added.map_err(|error| unusable_database_error(database, &error))?;
     log.bind(database.name(), token).await
+}
+
+/// A database that no sweep has seen can have a branch that the former database decides.
+async fn require_all_databases(log: &dyn DecisionLog, registered: &[&str]) -> Result<(), Error> {
+    let known = log.bound_names().await?;
+    let Some(missing) = known.iter().find(|name| !registered.contains(&name.as_str())) else {
+        return Ok(());
+    };
+    let message =
+        format!("the log knows another database by that name, and `{missing}` is missing");
+    Err(Error::new(ErrorKind::Input, message)
+        .with_hint("check its URL; a new database needs all others, or a new name"))
 }
 
 fn binding_marker(log: &dyn DecisionLog, database: &dyn Resolver, token: &str) -> String {

@@ -248,7 +248,7 @@ impl TransactionsBuilder {
         // The other managers recover this one's transactions, so all need the same databases.
         if log.is_shared() {
             for database in databases.values() {
-                bindings.bind_name(&*log, &**database).await;
+                bindings.bind_name(&*log, &**database, &names).await;
                 binding::check_binding(&*log, &**database).await?;
             }
         }
@@ -328,12 +328,9 @@ impl ManagerState {
 
     /// Ties the names to their databases. No branch may be in doubt.
     pub(super) async fn bind_names(&self) {
-        join_all(
-            self.databases
-                .values()
-                .map(|database| self.bindings.bind_name(self.log(), &**database)),
-        )
-        .await;
+        let names = Vec::from_iter(self.databases.keys().map(String::as_str));
+        let databases = self.databases.values();
+        join_all(databases.map(|it| self.bindings.bind_name(self.log(), &**it, &names))).await;
     }
 
     /// Fails if the transaction has used another database under this name. A missing marker proves

@@ -29,6 +29,8 @@ use crate::transaction::id::TransactionId;
 
 /// The protocol name stored in the folder's identity file.
 const PROTOCOL: &str = "decisions";
+/// The start of the name of a file that has the token of a database.
+const BINDING_FILE_PREFIX: &str = "database-";
 /// Maximum requests queued for the writer thread.
 const QUEUED_REQUESTS_MAX: usize = 4096;
 /// Number of records after which the log is compacted to its unfinished transactions.
@@ -104,13 +106,16 @@ impl FileLog {
         Ok(Self { log_id, folder: absolute, unfinished, requests, thread })
     }
 
-    /// Works on the file with the token of a database. Earlier versions ignore it.
-    async fn with_binding_file<T: Send + 'static>(
+    /// Returns the file with the token of a database. Earlier versions ignore it.
+    fn binding_file(&self, name: &str) -> PathBuf {
+        self.folder.join(format!("{BINDING_FILE_PREFIX}{name}"))
+    }
+
+    async fn work_on<T: Send + 'static>(
         &self,
-        name: &str,
+        path: PathBuf,
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T, Error> {
-        let path = self.folder.join(format!("database-{name}"));
         let message = format!("cannot use {}", path.display());
         let done = althing_spawn::blocking_task(move || work(&path)).await;
         done.unwrap_or_else(|error| Err(error.into()))
@@ -369,7 +374,7 @@ impl DecisionLog for FileLog {
     }
 
     async fn binding(&self, name: &str) -> Result<Option<String>, Error> {
-        self.with_binding_file(name, |path| match std::fs::read_to_string(path) {
+        self.work_on(self.binding_file(name), |path| match std::fs::read_to_string(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             read => read.map(Some),
         })
@@ -378,13 +383,26 @@ impl DecisionLog for FileLog {
 
     async fn bind(&self, name: &str, token: &str) -> Result<(), Error> {
         let token = token.to_owned();
-        self.with_binding_file(name, move |path| {
+        self.work_on(self.binding_file(name), move |path| {
             let new = path.with_extension("new");
             let mut file = std::fs::File::create(&new)?;
             file.write_all(token.as_bytes())?;
             file.sync_all()?;
             // If a crash undoes this, the name is unchecked or its branches stay in doubt.
             std::fs::rename(new, path)
+        })
+        .await
+    }
+
+    async fn bound_names(&self) -> Result<Vec<String>, Error> {
+        self.work_on(self.folder.clone(), |folder| {
+            let mut names = Vec::new();
+            for entry in std::fs::read_dir(folder)? {
+                let file = entry?.file_name();
+                let name = file.to_str().and_then(|file| file.strip_prefix(BINDING_FILE_PREFIX));
+                names.extend(name.filter(|name| !name.ends_with(".new")).map(str::to_owned));
+            }
+            Ok(names)
         })
         .await
     }

@@ -64,6 +64,10 @@ impl DecisionLog for KeyspaceLog {
         self.fenced_range.bind(name, token).await?.then_some(()).ok_or_else(taken_over_error)
     }
 
+    async fn bound_names(&self) -> Result<Vec<String>, Error> {
+        self.fenced_range.bound_names().await
+    }
+
     async fn unfinished(&self) -> Result<UnfinishedTransactions, Error> {
         // The new coordinator deletes finished records, so a missing record proves nothing.
         let fenced = || {

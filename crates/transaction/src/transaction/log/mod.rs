@@ -58,6 +58,11 @@ pub(super) trait DecisionLog: fmt::Debug + Send + Sync + 'static {
     /// Stores the token for a name. A shared log keeps the first one.
     async fn bind(&self, name: &str, token: &str) -> Result<(), Error>;
 
+    /// Returns the names that have a token. A shared log replaces none, and so need not list them.
+    async fn bound_names(&self) -> Result<Vec<String>, Error> {
+        Ok(Vec::new())
+    }
+
     /// Returns whether other managers can use the log at the same time.
     fn is_shared(&self) -> bool {
         false
