@@ -50,6 +50,8 @@ pub struct Metrics {
     pub client_certificate_expiry: Gauge,
     /// Expiry of the certificate presented to peers, in Unix seconds; 0 without TLS.
     pub peer_certificate_expiry: Gauge,
+    /// The same for the certificate with which the node dials its peers, if that is another.
+    pub(crate) dialing_certificate_expiry: Gauge,
     /// Number of open watch streams.
     pub watch_streams: Gauge,
     /// Number of active watches on all streams.
@@ -64,6 +66,13 @@ pub struct Metrics {
     pub(crate) slow_applies: Slowness,
     pub(crate) slow_requests: Slowness,
     pub(crate) slow_syncs: Slowness,
+}
+
+impl Metrics {
+    pub(crate) fn earliest_peer_certificate_expiry(&self) -> i64 {
+        let ends = [self.peer_certificate_expiry.get(), self.dialing_certificate_expiry.get()];
+        ends.into_iter().filter(|end| *end > 0).min().unwrap_or(0)
+    }
 }
 
 /// The results of one health check.

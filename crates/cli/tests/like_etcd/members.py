@@ -39,7 +39,7 @@ def set_hosts(*lines: str) -> None:
     Path("hosts").write_text("\n".join(["127.0.0.1 localhost", *lines, ""]))
 
 
-def certificate(name: str, usage: str = "serverAuth,clientAuth") -> str:
+def certificate(name: str, usage: str = "serverAuth,clientAuth", days: int = 30) -> str:
     """Returns the flags for a peer certificate with this common name and host name."""
     new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
     hosts = f"DNS:{name},IP:127.0.0.1,IP:127.0.1.1,IP:127.0.1.2,IP:127.0.1.3"
@@ -47,7 +47,7 @@ def certificate(name: str, usage: str = "serverAuth,clientAuth") -> str:
     sh(
         f"{new} -keyout {name}.key -out {name}.crt -subj /CN={name} -CA ca.crt -CAkey ca.key "
         f"-addext basicConstraints=CA:FALSE -addext subjectAltName={hosts} "
-        f"-addext extendedKeyUsage={usage}"
+        f"-addext extendedKeyUsage={usage} -days {days}"
     )
     return f"--peer-cert-file={name}.crt --peer-key-file={name}.key --peer-trusted-ca-file=ca.crt"
 

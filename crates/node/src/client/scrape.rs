@@ -197,8 +197,8 @@ fn write_recorded_metrics(metrics: &Metrics, page: &mut MetricWriter<'_, '_>) ->
     )?;
     page.gauge(
         "server_peer_certificate_not_after_seconds",
-        "Expiry of the certificate presented to peers, in Unix seconds; 0 without TLS.",
-        metrics.peer_certificate_expiry.get(),
+        "Earliest expiry of the certificates presented to peers, in Unix seconds; 0 without TLS.",
+        metrics.earliest_peer_certificate_expiry(),
     )?;
     page.gauge(
         "mvcc_watch_stream_total",

@@ -88,7 +88,9 @@ impl Tls {
             tasks.spawn_boxed(Arc::clone(peer).reload_periodically(report));
         }
         if let Some(peer_client) = &self.peer_client {
-            tasks.spawn_boxed(Arc::clone(peer_client).reload_periodically(drop));
+            let shared = Arc::clone(shared);
+            let report = move |end| shared.metrics.dialing_certificate_expiry.set(end);
+            tasks.spawn_boxed(Arc::clone(peer_client).reload_periodically(report));
         }
         tasks
     }

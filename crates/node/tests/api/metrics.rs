@@ -19,7 +19,7 @@ endpoint needs no user or token. The format is OpenMetrics, or Prometheus text i
 `Accept` header prefers `text/plain`.
 
 Metric names are stable. The histogram buckets double from 16 microseconds to 8.4 seconds. Labels
-show member IDs in hexadecimal. No metric shows the expiry of `--peer-client-cert-file`.
+show member IDs in hexadecimal.
 
 `UPDATE_GOLDENFILES=1 cargo test -p althing-node --test api metrics` generates this page.
 ";
