@@ -108,7 +108,7 @@ def peers_dial_with_a_second_certificate() -> None:
     members = started(planned(2, "https"), f"{certificate('peer', 'serverAuth')} {second}")
     members[0].ctl("put key value")
     assert members[1].value() == "value"
-    end = sh("date +%s -d \"$(openssl x509 -in dialing.crt -noout -enddate | cut -d= -f2)\"")
+    end = sh('date +%s -d "$(openssl x509 -in dialing.crt -noout -enddate | cut -d= -f2)"')
     expiry = f"peer_certificate_not_after_seconds {int(end)}"
     assert not IS_ALTHING or expiry in sh(f"curl -s http://{members[0].ip}:2381/metrics")
 
