@@ -70,6 +70,19 @@ fn the_file_of_awk_is_a_script() {
 }
 
 #[test]
+fn any_other_edited_file_of_a_halted_job_gets_a_warning() {
+    let site = Site::new();
+    site.bash("echo 1 >a; echo s/1/old/ >tool");
+    let line = "althing run -j1 --halt now,fail=1 sed -Ef tool ::: a b c";
+    assert_eq!(site.enter(line).0, Some(1));
+    assert!(!site.enter(line).2.contains("has changed"));
+
+    site.bash("echo 1 | tee b >c; echo s/1/new/ >tool");
+    let (_, _, said) = site.enter(line);
+    assert!(said.contains("warning: tool has changed since"), "{said}");
+}
+
+#[test]
 fn a_new_file_or_an_emptied_log_is_no_edit() {
     let site = Site::new();
     site.bash("touch ran");

@@ -18,14 +18,13 @@ pub fn input_files_stamp(input: &Input, folder: &Path) -> Option<u32> {
 }
 
 impl History {
-    /// Returns all tasks that are done, if one of the `paths` was edited since the job finished.
+    /// Returns all tasks that are done, if one of the `paths` has changed since the last result.
     pub fn tasks_older_than(&self, paths: Vec<Text>) -> Vec<StaleTask> {
         let end = self.run_periods().map(|time| time.end).max_by(f64::total_cmp);
         let paths = vec![paths];
         let is_edited =
             |(_, file): &(&Text, Metadata)| end.is_some_and(|end| change_time(file) > end);
-        let edited =
-            files_named_by(&paths, Path::new("")).find(is_edited).filter(|_| self.has_finished);
+        let edited = files_named_by(&paths, Path::new("")).find(is_edited);
         let Some((path, _)) = edited else { return Vec::new() };
 
         let done = (0..).zip(&self.tasks).filter(|(_, task)| task.state == State::Done);

@@ -107,6 +107,10 @@ impl History {
         Ok(None)
     }
 
+    pub const fn has_finished(&self) -> bool {
+        self.has_finished
+    }
+
     /// Returns the start of the run since which the job has been unfinished.
     pub fn unfinished_since(&self) -> Option<f64> {
         // The jobs of version 0.2 have not recorded it.

@@ -159,7 +159,11 @@ impl Draft {
             history.retire(&staleness.retired);
             origin.release_returned_paths(&staleness.retired);
             if !identity.is_named() {
-                staleness.kept.extend(history.tasks_older_than(named_files));
+                let older = history.tasks_older_than(named_files);
+                match history.has_finished() {
+                    true => staleness.kept.extend(older),
+                    false => staleness.doubtful = older,
+                }
             }
             setting.began = history.unfinished_since().unwrap_or(setting.began);
         }

@@ -4,7 +4,7 @@ use althing_command_jobs::history::StaleTask;
 use althing_command_jobs::indices::Indices;
 
 use super::progress::count_text;
-use crate::output::{Format, note, printable_truncated};
+use crate::output::{Format, note, printable_truncated, warn};
 
 #[derive(Default)]
 pub(super) struct Staleness {
@@ -14,6 +14,8 @@ pub(super) struct Staleness {
     renewed: Vec<StaleTask>,
     /// The results of changed files that stay.
     pub(super) kept: Vec<StaleTask>,
+    /// The results that are older than a file which an interrupted command may have written.
+    pub(super) doubtful: Vec<StaleTask>,
 }
 
 impl Staleness {
@@ -36,6 +38,15 @@ impl Staleness {
     }
 
     pub(super) fn announce(&self, format: Format) {
+        if let Some(first) = self.doubtful.first() {
+            let results = count_text(self.doubtful.len() as u64, "result");
+            let path = printable_truncated(&first.path.0, 80);
+            warn(&format!(
+                "{path} has changed since the earlier run's {results}; if you have edited it, \
+                 --replace runs all again"
+            ));
+        }
+
         let Some(first) = self.renewed.first() else { return };
         let tasks = count_text(self.renewed.len() as u64, "task");
         let path = printable_truncated(&first.path.0, 80);
