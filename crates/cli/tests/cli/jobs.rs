@@ -14,6 +14,19 @@ use crate::support::{
 on_althing_and_etcd!(large_output_arrives_whole_up_to_the_limit_of_the_engine);
 
 #[test]
+fn a_run_prints_no_result_of_inputs_that_another_run_adds() {
+    let site = Site::new();
+    let task = "'touch started; until [ -e go ]; do sleep 0.1; done; echo {}'";
+    let mut first =
+        Background::of(site.shell(&format!("althing run j --reduce 'paste -s' -- {task} ::: a")));
+    wait_until("its task runs", || site.path("started").exists());
+    assert_eq!(site.enter(&format!("althing run j --detach -- {task} ::: a b")).0, Some(0));
+
+    site.bash("touch go");
+    assert_eq!((&*first.line(), first.ended().0), ("a", Some(0)));
+}
+
+#[test]
 fn results_come_in_order_and_a_second_run_repeats_nothing() {
     let site = Site::new();
     let script = "sleep 0.0$((4 - {#})); echo {#} {/.} {//}; echo {} >> ran";

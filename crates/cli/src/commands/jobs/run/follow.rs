@@ -130,7 +130,8 @@ impl Follower<'_> {
             };
             let Some(task) = task.map_err(missing_results)? else { return Ok(true) };
             submitter.origin.settle(id, &task).await?;
-            if task.output.as_ref().is_some_and(Output::is_skipped) {
+            let is_of_other_run = self.run.input_count.get().is_some_and(|own| task.index >= *own);
+            if is_of_other_run || task.output.as_ref().is_some_and(Output::is_skipped) {
                 self.next.store(task.index + 1, Ordering::Relaxed);
                 continue;
             }

@@ -23,11 +23,13 @@ use std::cell::Cell;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use althing::jobs::{Options, Status};
 use althing_command_jobs::history::HeldBackInputs;
+use althing_command_jobs::inputs::Inputs;
 use althing_command_jobs::origin::Origin;
 use althing_command_jobs::pool::{Pool, Sources};
 use althing_command_jobs::sent::Paths;
@@ -35,7 +37,7 @@ use althing_command_jobs::stored::{CommandJob, Description, Input, Parameters, r
 use althing_command_jobs::template::{Label, Template, Values};
 use althing_command_jobs::worker::{Assignment, Live, Machine, Submitter};
 use althing_process::signals::{Signals, exit_code};
-use futures_util::TryStreamExt as _;
+use futures_util::{TryStreamExt as _, stream};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -132,6 +134,8 @@ struct Run<'a> {
     /// Whether a person types the inputs.
     is_typed: bool,
     is_submitted: Cell<bool>,
+    /// The number of the line's inputs, once it has no more. Another run can add further ones.
+    input_count: Arc<OnceLock<u64>>,
 }
 
 impl<'a> Run<'a> {
@@ -211,6 +215,7 @@ impl<'a> Run<'a> {
             format,
             is_typed,
             is_submitted: Cell::new(false),
+            input_count: Arc::default(),
         })
     }
 
@@ -247,6 +252,7 @@ impl<'a> Run<'a> {
             None => (line.inputs, None),
         };
 
+        let inputs = counted(inputs, self.input_count.clone());
         let options = self.options();
         let submit = async {
             let submitted = self.job.submit_with(&options, inputs.err_into()).await;
@@ -456,4 +462,17 @@ impl RunArguments {
             ..Printer::new(format)
         })
     }
+}
+
+/// Sets `total` at the end of the inputs.
+fn counted(mut inputs: Inputs, total: Arc<OnceLock<u64>>) -> Inputs {
+    let mut count = 0;
+    Box::pin(stream::poll_fn(move |context| {
+        let input = ready!(inputs.as_mut().poll_next(context));
+        match input {
+            Some(_) => count += 1,
+            None => _ = total.set(count),
+        }
+        Poll::Ready(input)
+    }))
 }
