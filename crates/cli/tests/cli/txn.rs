@@ -437,6 +437,11 @@ async fn orphaned_prepared_transactions_are_found_and_resolved() {
             "0 committed, 0 rolled back\n"
         );
     }
+    let typo = format!("file:{}", folder.path().join("typo").display());
+    for is_new in [true, false] {
+        let swept = run(&["txn", "sweep", "--log", &typo, &database]);
+        assert_eq!(stderr(&swept).contains("--log is new"), is_new, "{swept:?}");
+    }
     let log = format!("{}?lease_seconds=3600", server.url());
     let manager = Transactions::with_log(log).open().await.expect("a log");
     let running = manager.begin(Protocol::TwoPhase);

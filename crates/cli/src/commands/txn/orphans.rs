@@ -1,7 +1,9 @@
 //! Lists and resolves prepared transactions, which keep their locks if their coordinator crashes.
 
+use std::path::Path;
 use std::time::Duration;
 
+use althing::EngineUrl;
 use althing::resolver::Store;
 use althing::transaction::{
     AnyDatabase, InDoubt, InDoubtReason, Prepared, StatementError, Transactions,
@@ -202,6 +204,11 @@ pub(super) async fn sweep(
 ) -> Result<Outcome, Failure> {
     init_warnings(global.format());
     global.store.name_at_exit();
+    let log: EngineUrl = arguments.log.parse()?;
+    if log.scheme() == "file" && !Path::new(log.path()).exists() {
+        output::warn("the folder of --log is new, so it decides no branch; check its path");
+    }
+
     let mut opening = Transactions::with_log(arguments.log);
     let databases = arguments.databases.open(global).await?;
     for database in &databases {
