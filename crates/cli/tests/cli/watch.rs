@@ -5,7 +5,7 @@ use althing_etcd_api::etcdserverpb::kv_client::KvClient;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::{self, Background, System, free_port, on_althing_and_etcd};
+use crate::support::{self, Background, Cluster, System, free_port, on_althing_and_etcd};
 
 on_althing_and_etcd!(
     changes_are_printed_in_each_format_and_with_each_filter,
@@ -206,6 +206,31 @@ fn a_watch_fails_if_the_revision_goes_back() {
 
     watch.wait_for_error("went back from 2 to 1");
     assert_eq!(watch.ended().0, Some(1));
+}
+
+#[test]
+fn a_watch_warns_of_another_cluster_that_is_ahead() {
+    let mut old = System::althing();
+    let new = Cluster::start(3, &[]);
+    put(&old, "a", "1");
+    for _ in 0..2 {
+        assert!(support::run(&new.endpoints(), &["kv", "put", "b", "1"], b"").status.success());
+    }
+    let endpoints = format!("{},{}", old.endpoint, new.endpoints());
+    let mut watch = Background::start(&endpoints, &["watch", "a", "--revision", "2", "-o", "json"]);
+    assert_eq!(watch.json()["revision"], 2);
+
+    old.kill();
+
+    watch.wait_for_error("the cluster has another ID");
+}
+
+#[test]
+fn a_failure_at_an_existing_key_advises_no_revision() {
+    let system = System::althing();
+    put(&system, "a", "1");
+    let failed = support::run(&system.endpoint, &["watch", "a", "--initial", "--", "false"], b"");
+    assert!(support::stderr(&failed).contains("a new watch with --initial"), "{failed:?}");
 }
 
 #[test]

@@ -20,7 +20,7 @@ use tonic::{Status, Streaming};
 use crate::client::{Client, RESPONSE_BYTES_MAX, kv_stub, rotation_failure, status_failure};
 use crate::commands::kv::show::revision;
 use crate::failure::{Failure, Kind};
-use crate::output::{printable, remark};
+use crate::output::{printable, remark, warn};
 
 /// The pauses between reconnection attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
@@ -34,6 +34,7 @@ pub(crate) struct ResumingWatch {
     create: WatchCreateRequest,
     /// The highest revision that a server has reported.
     seen_revision: i64,
+    cluster_id: Option<u64>,
     responses: Option<Streaming<WatchResponse>>,
     timeout: Duration,
     backoff: Backoff,
@@ -73,6 +74,7 @@ impl ResumingWatch {
             rotation: client.rotation(),
             create,
             seen_revision: 0,
+            cluster_id: None,
             responses: None,
             timeout: client.timeout(),
             backoff: BACKOFF,
@@ -211,7 +213,14 @@ impl ResumingWatch {
         if self.create.start_revision == 0 {
             self.create.start_revision = revision(first.header.as_ref()) + 1;
         }
+        let cluster_id = first.header.as_ref().map(|header| header.cluster_id);
         self.handle_response(first).map_err(StartError::Permanent)?;
+        // An import has another ID too, and keeps the history, so the watch goes on.
+        if std::mem::replace(&mut self.cluster_id, cluster_id)
+            .is_some_and(|id| Some(id) != cluster_id)
+        {
+            warn("the cluster has another ID; if it was restored, this watch can miss changes");
+        }
         self.responses = Some(responses);
         Ok(())
     }

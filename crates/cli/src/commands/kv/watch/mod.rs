@@ -120,10 +120,11 @@ pub(crate) async fn run(
     if format == Format::Table && arguments.command.is_empty() {
         print_unless_closed(show::heading().as_bytes())?;
     }
-    let has_history = matches!(watch, Source::Cluster(_));
     let mut left = arguments.events.unwrap_or(u64::MAX);
     let mut initial = arguments.initial.then_some(WatchUpdate::Events(existing));
     loop {
+        // The revision of an existing key can be compacted.
+        let has_history = initial.is_none() && matches!(watch, Source::Cluster(_));
         let update = match initial.take() {
             Some(update) => update,
             None => watch.next().await?,
