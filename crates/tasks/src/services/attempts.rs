@@ -79,6 +79,13 @@ impl Attempts {
         self.late_send_until.is_some_and(|end| unix_time().as_secs() < end)
     }
 
+    fn after_send(self, was_retried: bool, has_duplicate: bool) -> Self {
+        // Unless the task was overdue, a duplicate comes from a turn that has no response.
+        let may_recur = was_retried || has_duplicate && !self.was_overdue;
+        let window_end = may_recur.then(|| (unix_time() + LATE_REQUEST_WINDOW).as_secs());
+        Self { is_sent: true, late_send_until: window_end.or(self.late_send_until), ..self }
+    }
+
     /// Makes the next attempt due now.
     const fn make_due(&mut self) {
         self.is_accepted = false;
@@ -161,12 +168,7 @@ impl Record {
             }
             AttemptEvent::Overdue { .. } => Err(format!("no answer within {timeout:?}")),
             AttemptEvent::Sent { was_retried, has_duplicate } if is_latest => {
-                // Unless the task was overdue, a duplicate comes from a turn that has no response.
-                let may_recur = was_retried || has_duplicate && !seen.was_overdue;
-                let window_end = (unix_time() + LATE_REQUEST_WINDOW).as_secs();
-                let late_send_until = may_recur.then_some(window_end).or(seen.late_send_until);
-                let waiting = seen.with_wait(timeout);
-                self.set_attempts(Attempts { is_sent: true, late_send_until, ..waiting });
+                self.set_attempts(seen.after_send(was_retried, has_duplicate).with_wait(timeout));
                 return true;
             }
             AttemptEvent::Sent { .. } => return false,
