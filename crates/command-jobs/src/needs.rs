@@ -30,7 +30,8 @@ const FILTERS: &str = "awk gawk jq mawk sed";
 
 /// Returns the paths of the programs and scripts that the command names.
 pub fn scripts(description: &Description) -> Vec<Text> {
-    let words = description.command.iter().flat_map(|word| word.0.split(u8::is_ascii_whitespace));
+    let command = expand_folders(description);
+    let words = command.iter().flat_map(|word| word.split(u8::is_ascii_whitespace));
     let mut follows_interpreter = false;
     let path_of = |word: &[u8]| {
         let program = String::from_utf8_lossy(word);
@@ -45,11 +46,23 @@ pub fn scripts(description: &Description) -> Vec<Text> {
     };
 
     let operands = words.filter(|word| !word.is_empty() && !word.starts_with(b"-"));
-    operands.filter_map(path_of).chain(scripts_of_filters(description)).collect()
+    operands.filter_map(path_of).chain(scripts_of_filters(&command)).collect()
 }
 
-fn scripts_of_filters(description: &Description) -> Vec<Text> {
-    let line = Vec::from_iter(description.command.iter().map(|word| &word.0[..])).join(&b' ');
+/// Returns the words of the command, with the folders that a shell puts at the start of a path.
+fn expand_folders(description: &Description) -> Vec<Vec<u8>> {
+    let home = format!("{}/", std::env::var("HOME").unwrap_or_default());
+    let expand = |text: &str| {
+        let text = text.replace("$PWD/", "./").replace("${PWD}/", "./");
+        ["~/", "$HOME/", "${HOME}/"].iter().fold(text, |text, start| text.replace(start, &home))
+    };
+
+    let words = description.command.iter().map(|word| &word.0);
+    words.map(|word| str::from_utf8(word).map_or(word.clone(), |it| expand(it).into())).collect()
+}
+
+fn scripts_of_filters(command: &[Vec<u8>]) -> Vec<Text> {
+    let line = command.join(&b' ');
     let is_filter = |word: &[u8]| {
         let program = word.rsplit(|byte| *byte == b'/').next();
         FILTERS.split(' ').any(|name| program == Some(name.as_bytes()))
@@ -72,9 +85,12 @@ fn scripts_of_filters(description: &Description) -> Vec<Text> {
 /// Returns the existing files that the command names, except after `>`.
 pub fn named_files(description: &Description) -> Vec<Text> {
     let mut paths = BTreeSet::new();
-    for word in &description.command {
-        paths.insert(&word.0[..]);
-        for (number, part) in word.0.split(|byte| *byte == b'>').enumerate() {
+    let command = expand_folders(description);
+    for word in &command {
+        paths.insert(&word[..]);
+        let before_redirection = word.split(|byte| *byte == b'>').take(1);
+        paths.extend(before_redirection.flat_map(|it| it.split(|byte| b"\"'".contains(byte))));
+        for (number, part) in word.split(|byte| *byte == b'>').enumerate() {
             paths.extend(name_and_path_tokens(part).skip(usize::from(number > 0)));
         }
     }

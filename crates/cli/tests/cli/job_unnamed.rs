@@ -39,12 +39,16 @@ fn the_results_of_an_older_script_stay_only_on_request() {
         ("sh -e tool", "its script", "--resume", "old a"),
         ("./tool", "its script", "--replace", "new a"),
         ("tool", "its script", "--replace", "new a"),
+        ("'sh ~/tool {}'", "its script", "--resume", "old a"),
+        ("'sh -s {} <$HOME/tool'", "files such as", "--resume", "old a"),
+        (r#"'sh "the tool" {}'"#, "files such as", "--resume", "old a"),
         ("'sh -s {} <tool'", "files such as \"tool\"", "--resume", "old a"),
     ] {
         let site = Site::new();
-        site.bash("echo 'echo old $1; test $1 != b' >tool; chmod +x tool");
-        let run =
-            |option| site.enter(&format!("PATH=$PATH:$PWD althing run {option} {command} ::: a b"));
+        site.bash("echo 'echo old $1; test $1 != b' >tool; chmod +x tool; ln -s tool 'the tool'");
+        let run = |option| {
+            site.enter(&format!("HOME=$PWD PATH=$PATH:$PWD althing run {option} {command} ::: a b"))
+        };
         assert_eq!(run("").0, Some(1));
 
         site.bash("echo 'echo new $1' >tool");
