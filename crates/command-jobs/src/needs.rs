@@ -52,13 +52,15 @@ pub fn scripts(description: &Description) -> Vec<Text> {
 /// Returns the words of the command, with the folders that a shell puts at the start of a path.
 fn expand_folders(description: &Description) -> Vec<Vec<u8>> {
     let home = format!("{}/", std::env::var("HOME").unwrap_or_default());
-    let expand = |text: &str| {
-        let text = text.replace("$PWD/", "./").replace("${PWD}/", "./");
-        ["~/", "$HOME/", "${HOME}/"].iter().fold(text, |text, start| text.replace(start, &home))
+    let expand = |word: &Text| {
+        let Ok(text) = str::from_utf8(&word.0) else { return word.0.clone() };
+        let mut text = text.replace("$PWD/", "./").replace("${PWD}/", "./");
+        for start in ["~/", "$HOME/", "${HOME}/"] {
+            text = text.replace(start, &home);
+        }
+        text.into_bytes()
     };
-
-    let words = description.command.iter().map(|word| &word.0);
-    words.map(|word| str::from_utf8(word).map_or(word.clone(), |it| expand(it).into())).collect()
+    description.command.iter().map(expand).collect()
 }
 
 fn scripts_of_filters(command: &[Vec<u8>]) -> Vec<Text> {
