@@ -217,7 +217,7 @@ fn a_watch_warns_of_another_cluster_that_is_ahead() {
         assert!(support::run(&new.endpoints(), &["kv", "put", "b", "1"], b"").status.success());
     }
     let endpoints = format!("{},{}", old.endpoint, new.endpoints());
-    let mut watch = Background::start(&endpoints, &["watch", "a", "--revision", "2", "-o", "json"]);
+    let watch = Background::start(&endpoints, &["watch", "a", "--revision", "2", "-o", "json"]);
     assert_eq!(watch.json()["revision"], 2);
 
     old.kill();
