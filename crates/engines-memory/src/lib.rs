@@ -1,7 +1,7 @@
 //! The `mem:` engine, which coordinates the tasks of one process. It suits tests and first steps.
 //!
 //! `mem:` and each `mem:NAME` is a separate store. Connections to the same URL share the store,
-//! which is dropped with the last of them.
+//! which is dropped with the last of them. So each test takes its own from [`private_memory`].
 //!
 //! This crate is not for direct use, and its items can change in any release. Programs depend on
 //! `althing`.

@@ -21,7 +21,7 @@ struct Site {
 impl Site {
     /// Returns in the middle of a minute.
     async fn new() -> Self {
-        let althing = Althing::connect("mem:").await.expect("it opens");
+        let althing = Althing::in_memory();
         let now = althing_engine_api::clock::system_time();
         let next = each_minute().next_after(now).expect("a tick");
         sleep(next.duration_since(now).expect("it is later") + MINUTE / 2).await;
