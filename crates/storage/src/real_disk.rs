@@ -25,8 +25,27 @@ pub struct RealDisk(Arc<Folder>);
 #[derive(Debug)]
 struct Folder {
     path: PathBuf,
-    /// Keeps the folder locked while it is open.
-    _lock: File,
+    _lock: FolderLock,
+}
+
+/// Keeps a folder locked until it is dropped.
+#[derive(Debug)]
+struct FolderLock {
+    file: File,
+    /// The process that has taken the lock.
+    owner: u32,
+}
+
+impl Drop for FolderLock {
+    /// Unlocks, because closing is not enough: a child that another thread is starting has a copy
+    /// of the file, and the lock lasts as long as any copy.
+    fn drop(&mut self) {
+        // A forked child would unlock the folder for its parent too.
+        if self.owner == std::process::id() {
+            // After a failure, the lock still ends with the last copy.
+            let _ = self.file.unlock();
+        }
+    }
 }
 
 /// An open file of a [`RealDisk`].
@@ -198,7 +217,7 @@ impl DiskFile for RealFile {
 }
 
 /// Locks the folder. The operating system releases the lock when the process exits.
-fn lock(folder: &Path) -> Result<File, OpenError> {
+fn lock(folder: &Path) -> Result<FolderLock, OpenError> {
     let name = folder.display().to_string();
     let failed = |error: io::Error| OpenError::Disk(disk_error("lock", &name, &error));
     let mut options = OpenOptions::new();
@@ -215,8 +234,9 @@ fn lock(folder: &Path) -> Result<File, OpenError> {
         Err(std::fs::TryLockError::Error(error)) => return Err(failed(error)),
     }
     // Ignore write errors, so that a node can start on a full disk.
-    let _ = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
-    Ok(file)
+    let owner = std::process::id();
+    let _ = file.set_len(0).and_then(|()| writeln!(file, "{owner}"));
+    Ok(FolderLock { file, owner })
 }
 
 /// Allocates `length` zero bytes for the file.
@@ -269,6 +289,20 @@ mod tests {
         std::os::unix::fs::symlink("/dev/full", folder.path().join(LOCK_FILE)).expect("it is new");
         let disk = RealDisk::open(folder.path()).expect("nothing need be written");
         assert_eq!(disk.list(), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn only_its_owner_unlocks_a_folder_whose_lock_a_child_has_inherited() {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let held = lock(folder.path()).expect("it is not locked");
+        let inherit = || FolderLock { file: held.file.try_clone().expect("a copy"), owner: 0 };
+
+        drop(inherit());
+        assert!(lock(folder.path()).is_err(), "a child that ends leaves it locked");
+
+        let _starting_child = inherit();
+        drop(held);
+        lock(folder.path()).expect("its owner has unlocked it");
     }
 
     #[test]
