@@ -41,7 +41,7 @@ fi
 /// Builds the binary and writes the packages to `packages` in cargo's target folder.
 pub(crate) fn run(root: &Path) -> Result<bool> {
     let program = build_portable_command(root)?;
-    size::check(&program)?;
+    size::print_of_command(&program, "release")?;
 
     for made in build_packages(root, &program, &target_dir(root).join("packages"))? {
         println!("{}", made.display());

@@ -26,7 +26,7 @@ pub(crate) use options::Options;
 use crate::command::target_dir;
 use crate::cost::timed;
 use crate::install::Installer;
-use crate::{compat, features};
+use crate::{compat, features, size};
 use plan::Plan;
 use program::Build;
 use tally::Tally;
@@ -75,6 +75,10 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
         }
     }
 
+    if options.is_whole() {
+        size::print_of_manual(root)?;
+        size::print_of_command(&target_dir(root).join("debug/althing"), "debug")?;
+    }
     let has_passed = tally.report(options.no_skip);
     let costs = target_dir(root).join("test-costs.txt");
     fs::write(&costs, tally.costs().concat())

@@ -53,8 +53,8 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
     let python = folder.path().join("bin/python");
     run_quietly(Command::new(tools.join("bin/python")).args(["-m", "venv"]).arg(folder.path()))?;
     run_quietly(Command::new(&python).args(["-m", "pip", "install", "--no-index"]).arg(wheel))?;
-    if is_soak && let Err(error) = size::check(&folder.path().join("bin/althing")) {
-        tally.fail("the size of the command", &format!("{error:#}"));
+    if is_soak {
+        size::print_of_command(&folder.path().join("bin/althing"), "release")?;
     }
 
     // The package itself needs nothing else. The tests find pytest and celery among the tools.

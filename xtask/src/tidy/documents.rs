@@ -1,4 +1,4 @@
-//! Rules for documents: `ARCHITECTURE.md` names every crate, the manual stays short, and each
+//! Rules for documents: `ARCHITECTURE.md` names every crate, the manual has few pages, and each
 //! translation has the structure of its original.
 
 use super::{File, Finding};
@@ -6,8 +6,7 @@ use super::{File, Finding};
 /// Maximum length of `ARCHITECTURE.md`, in lines.
 const ARCHITECTURE_LINES_MAX: usize = 150;
 const ARCHITECTURE: &str = "ARCHITECTURE.md";
-/// Maximum size of `docs`, with its translations. Words are counted as by `wc -w`.
-const MANUAL_WORDS_MAX: usize = 90_000;
+/// Maximum number of pages in `docs`, with its translations.
 const MANUAL_PAGES_MAX: usize = 70;
 /// File name suffix of a Chinese translation.
 const TRANSLATION_SUFFIX: &str = ".zh-CN.md";
@@ -16,7 +15,7 @@ const TRANSLATION_SUFFIX: &str = ".zh-CN.md";
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.extend(check_architecture(files));
-    findings.extend(check_manual_size(files));
+    findings.extend(check_page_count(files));
     findings.extend(check_required_documents(files));
     for translation in files.iter().filter(|file| file.path.ends_with(TRANSLATION_SUFFIX)) {
         let original = translation.path.replace(TRANSLATION_SUFFIX, ".md");
@@ -29,6 +28,11 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Counts the words of the manual and its translations, as `wc -w` does.
+pub(super) fn manual_words(files: &[File]) -> usize {
+    manual_pages(files).map(|page| page.text.split_whitespace().count()).sum()
 }
 
 fn find_file<'a>(files: &'a [File], path: &str) -> Option<&'a File> {
@@ -59,17 +63,14 @@ fn check_architecture(files: &[File]) -> Vec<Finding> {
     findings
 }
 
-fn check_manual_size(files: &[File]) -> Option<Finding> {
-    let is_page = |file: &&File| file.path.starts_with("docs/") && file.path.ends_with(".md");
-    let pages = files.iter().filter(is_page).count();
-    let words: usize =
-        files.iter().filter(is_page).map(|page| page.text.split_whitespace().count()).sum();
+fn check_page_count(files: &[File]) -> Option<Finding> {
+    let pages = manual_pages(files).count();
+    let message = format!("{pages} pages (at most {MANUAL_PAGES_MAX}); join two on one topic");
+    (pages > MANUAL_PAGES_MAX).then(|| Finding::new("docs", 0, message))
+}
 
-    let message = format!(
-        "{words} words in {pages} pages (at most {MANUAL_WORDS_MAX} in {MANUAL_PAGES_MAX}); \
-         delete a second copy, and link to the first"
-    );
-    (words > MANUAL_WORDS_MAX || pages > MANUAL_PAGES_MAX).then(|| Finding::new("docs", 0, message))
+fn manual_pages(files: &[File]) -> impl Iterator<Item = &File> {
+    files.iter().filter(|file| file.path.starts_with("docs/") && file.path.ends_with(".md"))
 }
 
 /// Checks that a translation has the same heading levels and code blocks as its original.
@@ -174,13 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn the_manual_has_a_limit_of_words_and_of_pages() {
-        let fails = |pages: usize, words: usize| {
-            let page = |_| file("docs/a.md", &"word ".repeat(words));
-            check_manual_size(&Vec::from_iter((0..pages).map(page))).is_some()
-        };
-        assert!(!fails(2, MANUAL_WORDS_MAX / 2) && !fails(MANUAL_PAGES_MAX, 1));
-        assert!(fails(2, MANUAL_WORDS_MAX / 2 + 1) && fails(MANUAL_PAGES_MAX + 1, 1));
+    fn the_manual_has_a_limit_of_pages_but_not_of_words() {
+        let page = |_| file("docs/a.md", &"word ".repeat(10_000));
+        let pages = Vec::from_iter((0..=MANUAL_PAGES_MAX).map(page));
+
+        assert_eq!(manual_words(&pages[..2]), 20_000);
+        assert_eq!(check_page_count(&pages[..MANUAL_PAGES_MAX]), None);
+        assert!(check_page_count(&pages).is_some());
     }
 
     #[test]

@@ -56,6 +56,13 @@ pub(crate) fn check(root: &Path) -> Result<bool> {
     Ok(findings.is_empty())
 }
 
+/// Returns the number of words in the manual.
+pub(crate) fn manual_words(root: &Path) -> Result<usize> {
+    let mut files = Vec::new();
+    collect_files(root, &root.join("docs"), &mut files)?;
+    Ok(documents::manual_words(&files))
+}
+
 /// Applies every rule to `files`, which are sorted by path.
 fn apply_rules(files: &[File]) -> Vec<Finding> {
     let mut findings = Vec::new();
