@@ -73,6 +73,11 @@ impl Server {
         Self { node, settings, peer, data }
     }
 
+    /// Stops the node while the test's connections still answer, so that it need not wait for them.
+    async fn stop(self) {
+        tokio::task::spawn_blocking(move || drop(self)).await.expect("it stops");
+    }
+
     fn address(&self) -> String {
         self.node.client_address().to_string()
     }

@@ -152,6 +152,7 @@ async fn a_shutdown_removes_waiters_from_the_queue() {
     let refused = waits.await.expect("no panic").expect_err("the lock is held");
     assert_eq!(refused.code(), Code::Unavailable, "{refused}");
     assert_eq!(server.version(&format!("l/{waiter:x}")).await, 0, "the waiter is still queued");
+    server.stop().await;
 }
 
 #[tokio::test]
