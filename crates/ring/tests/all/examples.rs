@@ -59,3 +59,11 @@ fn an_item_without_an_example_is_found() {
     let source = format!("{shown}#[must_use]\npub fn f() {{}}\n{text}pub const fn g() {{}}\n");
     assert_eq!(without_example(&source), [9]);
 }
+
+#[test]
+fn the_example_of_a_circle_runs_to_its_end() {
+    let output = std::process::Command::new(althing_testbed::example("circle")).output();
+    let output = output.expect("the example starts");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && printed.contains("from A to D"), "{output:?}");
+}
