@@ -102,7 +102,7 @@ impl History {
     }
 
     pub(crate) fn push(&mut self, version: Version) {
-        debug_assert!(
+        assert!(
             version.revision_and_sub() > self.latest.revision_and_sub(),
             "versions are pushed in ascending order"
         );

@@ -13,7 +13,7 @@ pub(crate) const SLOTS_MAX: usize = 1 << SLOT_BITS;
 
 #[inline]
 pub(crate) fn pack(point: u64, slot: u32) -> u64 {
-    debug_assert!(u64::from(slot) <= SLOT_MASK);
+    assert!(u64::from(slot) <= SLOT_MASK);
     point & POSITION_MASK | u64::from(slot)
 }
 

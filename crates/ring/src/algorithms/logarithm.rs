@@ -5,7 +5,7 @@
 pub(super) fn ln(number: f64) -> f64 {
     const MANTISSA_MASK: u64 = (1 << 52) - 1;
     const BITS_OF_ONE: u64 = 1023 << 52;
-    debug_assert!(number.is_normal() && number > 0.0);
+    assert!(number.is_normal() && number > 0.0);
     // number = mantissa * 2^exponent, the mantissa between the square roots of 1/2 and of 2.
     let bits = number.to_bits();
     let mut exponent = (bits >> 52) as i32 - 1023;
