@@ -3,7 +3,7 @@
 //! Unlike time, the count does not depend on the machine's load. The test runs its program again
 //! under Valgrind. After an intended change, copy the printed counts into [`RECORDED`].
 
-#![cfg(all(target_os = "linux", target_arch = "x86_64", debug_assertions))]
+#![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 
 use std::hint::black_box;
 use std::path::Path;

@@ -39,7 +39,8 @@ pub(crate) fn screenshots(root: &Path) -> Result<bool> {
     lab::build(root)?;
     let folder = target_dir(root).join("console");
     fs::create_dir_all(&folder)?;
-    let mut test = cargo(root, &["test", "--locked", "--test", "cli", "--", "--ignored"]);
+    let mut test = cargo(root, &["test", "--locked", "--features=servers", "--test", "cli"]);
+    test.args(["--", "--ignored"]);
     if !succeeds(
         test.arg("console::browser::it_is_accessible").env("ALTHING_SCREENSHOTS", &folder),
     )? {

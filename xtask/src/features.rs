@@ -24,7 +24,7 @@ pub(crate) fn without_librdkafka() -> Result<String> {
 }
 
 pub(crate) fn lint_all(root: &Path) -> Result<bool> {
-    let mut passed = lint(root, &["--all-targets", &all(root)?])?;
+    let mut passed = lint(root, &["--workspace", "--all-targets", &all(root)?])?;
     for folder in ["bench/queue-peers/apalis", "bench/replication-peers/althing", "fuzz/libfuzzer"]
     {
         let folder = root.join(folder);
@@ -58,18 +58,26 @@ pub(crate) fn lint_each(root: &Path) -> Result<bool> {
     Ok(passed)
 }
 
-/// Checks that `cargo test` gives no dependency a feature that `cargo run` does not.
+/// Checks that the tests add no feature to what `cargo run` has compiled, because that would compile
+/// all crates above it again. `cargo xtask test` may add features to Althing's own crates.
 pub(crate) fn check_shared_build(root: &Path) -> Result<bool> {
-    let tree = |edges| {
-        text_of(&mut cargo(root, &["tree", "-e", edges, "--prefix=none", "--format={p} {f}"]))
+    let tree = |arguments: &[&str]| -> Result<BTreeSet<String>> {
+        let mut tree = cargo(root, &["tree", "--prefix=none", "--format={p} {f}"]);
+        let text = text_of(tree.args(arguments))?;
+        Ok(text.lines().map(|row| row.replace(" (*)", "")).collect())
     };
-    let rows = |text: String| BTreeSet::from_iter(text.lines().map(|row| row.replace(" (*)", "")));
-    let of_run = rows(tree("normal,no-proc-macro")?);
-    let of_test = rows(tree("normal,dev,no-proc-macro")?);
-    for row in of_run.difference(&of_test) {
-        println!("the tests add a feature to {row}; add their dependency to xtask/features");
+    let of_run = tree(&["--edges=no-dev"])?;
+    let of_test = tree(&[])?;
+    let of_xtask = tree(&["--workspace", "--features=servers,althing-conformance/kafka"])?;
+
+    let is_foreign = |row: &&String| !row.starts_with("althing");
+    let changed =
+        of_run.difference(&of_test).chain(of_run.difference(&of_xtask).filter(is_foreign));
+    let changed = BTreeSet::from_iter(changed);
+    for row in &changed {
+        println!("the tests add a feature to {row}; enable it in xtask/features");
     }
-    Ok(of_run.is_subset(&of_test))
+    Ok(changed.is_empty())
 }
 
 /// Checks a program whose sqlx forces the oldest SQLite binding that the library accepts.
@@ -116,7 +124,7 @@ fn with_clippy(root: &Path, subcommand: &str) -> Result<Command> {
 }
 
 /// Returns each feature as `CRATE/FEATURE`.
-fn list(root: &Path) -> Result<Vec<String>> {
+pub(crate) fn list(root: &Path) -> Result<Vec<String>> {
     let metadata = metadata(root)?;
     let mut list = Vec::new();
     for package in metadata["packages"].as_array().context("no packages")? {

@@ -96,8 +96,14 @@ const SUBJECTS: &[&str] =
     &["althing-client", "althing-share", "althing-tasks", "althing-transaction", "althing-work"];
 
 /// Tool crates. They may depend on any other crate, and no crate may depend on them.
-const TOOL_CRATES: &[&str] =
-    &["althing-bench", "althing-fuzz", "xtask", "xtask-features", "xtask-protobuf"];
+const TOOL_CRATES: &[&str] = &[
+    "althing-bench",
+    "althing-fuzz",
+    "althing-instructions",
+    "xtask",
+    "xtask-features",
+    "xtask-protobuf",
+];
 
 /// Prints the dependencies that violate the layering. Returns whether there are none.
 pub(crate) fn check(root: &Path) -> Result<bool> {

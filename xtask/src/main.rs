@@ -2,7 +2,7 @@
 //!
 //! `check` runs the static checks: formatting, lints, documentation, crate layering, style rules
 //! and dependency policy. `test` installs what the tests need, runs them and lists skipped tests.
-//! CI runs both at once, as `test --check`.
+//! CI runs both at once, as `test --check`, after `cargo test`.
 
 mod bench;
 mod check;
@@ -34,13 +34,13 @@ usage: cargo xtask <task>
   check                          format, lints, docs, layering, tidiness, dependency policy
   tidy                           only the layering and the tidiness, in a second
   test [OPTIONS] [FILTER...] [-- ARGS]
-                                 install what the chosen tests need, run them, and list what did
-                                 not run; a FILTER is a part of a test's name, and ARGS choose
-                                 the crates as for `cargo test`
+                                 run the tests that `cargo test` leaves out, install what they
+                                 need, and list what did not run; a FILTER is a part of any
+                                 test's name, and ARGS choose the crates as for `cargo test`
                                  --check    also run `check`, while tests wait for servers
                                  --list     only print the names of the chosen tests
                                  --no-skip  a skipped test is a failure (the default under CI)
-                                 --soak     also the long tests, and other versions of the engines
+                                 --soak     all tests, also long ones and other versions of engines
                                  --part K/N only the Kth of N parts
                                  --python   only the tests of the Python package
   compat                         compare crates, Python package and flags with the last release

@@ -58,6 +58,7 @@ fn lint_for_macos(root: &Path) -> Result<bool> {
     let mut clippy = cross_cargo(root, "clippy", MACOS)?;
     // This replaces mimalloc's build script, whose C code needs Apple's SDK. Clippy links nothing.
     clippy.arg("--config").arg(format!("target.{MACOS}.mimalloc.rustc-link-lib=[]"));
+    clippy.arg("--features=servers,soak");
     succeeds(clippy.args(["--workspace", "--all-targets", "--keep-going", "--", "-D", "warnings"]))
 }
 

@@ -1,7 +1,7 @@
 //! Transfers money between a PostgreSQL and a MariaDB server that this program starts. With
 //! `--chaos` it repeatedly kills the servers and the coordinator.
 //!
-//!     cargo run --release --example bank -- --seconds 60 --clients 100 --chaos
+//!     cargo run --release -F servers --example bank -- --seconds 60 --clients 100 --chaos
 //!
 //! At the end it checks that every transfer is in both databases or in neither, that the total is
 //! unchanged, and that no transaction is still prepared. It exits with 1 if a check fails.

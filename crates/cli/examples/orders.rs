@@ -1,7 +1,7 @@
 //! Saves orders in PostgreSQL and sends an e-mail for each through RabbitMQ. This program starts
 //! both servers, and kills them and its producers, relays and consumers at random.
 //!
-//!     cargo run --release --example orders -- --kills 100
+//!     cargo run --release -F servers --example orders -- --kills 100
 //!
 //! `cargo xtask test` installs the servers. `ALTHING_RABBITMQ` can name the folder of another
 //! `rabbitmq-server`.

@@ -14,6 +14,7 @@
 //! An engine declares unsupported features in its [guarantees](althing::engine::Guarantees). The
 //! suite then checks that it rejects them.
 
+#[cfg(feature = "servers")]
 pub mod bank;
 mod cases;
 mod context;
@@ -24,6 +25,7 @@ mod holder;
 mod manual;
 mod model;
 mod operator;
+#[cfg(feature = "servers")]
 pub mod orders;
 mod proxy;
 pub mod queue;

@@ -62,7 +62,7 @@ fn run_on(setup: &Setup) -> bool {
     let faulty = SharedServers::new(setup);
     let faults = FAULT_CASES.iter().map(|fault| {
         let faulty = faulty.clone();
-        suite::trial(named(fault.name), &[setup.needs], move || {
+        suite::trial(named(fault.name), &[setup.needs, setup.fault_needs], move || {
             run_fault_case(fault, &mut faulty.lock());
         })
     });
@@ -73,10 +73,10 @@ fn run_on(setup: &Setup) -> bool {
             table::assert_row_up_to_date(&shared.setup.name, context_of(&url, "").guarantees());
         })
     });
-    let has_passed = suite::run(PARALLEL_CASES, cases.chain(faults).chain(row).collect());
+    let has_passed = suite::run(PARALLEL_CASES, cases.chain(faults).chain(row));
     drop((shared, faulty));
     // Each starts servers of its own, which would starve the short leases of the other cases.
-    has_passed & suite::run(PARALLEL_CASES, incidents.collect())
+    has_passed & suite::run(PARALLEL_CASES, incidents)
 }
 
 fn context_of(url: &str, case: &'static str) -> CaseContext {

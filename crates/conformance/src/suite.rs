@@ -27,6 +27,8 @@ pub struct Setup {
     pub(crate) needs: &'static str,
     /// What the cases need in addition that block, demote or restore its servers.
     pub(crate) incident_needs: &'static str,
+    /// What the cases need in addition that kill its servers or clients, one case at a time.
+    pub(crate) fault_needs: &'static str,
     /// What the cases need in addition whose code knows no engine.
     pub(crate) neutral_needs: &'static str,
     /// Whether its queues answer as those of `mem:` do.
@@ -50,6 +52,7 @@ impl Setup {
             prefix: format!("{name}::"),
             needs,
             incident_needs: "",
+            fault_needs: "",
             neutral_needs: "",
             equals_model: false,
             is_documented: false,
@@ -75,6 +78,12 @@ impl Setup {
     #[must_use]
     pub fn with_incidents_in_soak(self) -> Self {
         Self { incident_needs: "soak", ..self }
+    }
+
+    /// Leaves the faults to `cargo xtask test`, where other tests run while they wait.
+    #[must_use]
+    pub fn with_faults_in_xtask(self) -> Self {
+        Self { fault_needs: "time", ..self }
     }
 
     /// Leaves jobs and schedules to a soak, but for one case of each. Their code knows no engine.
@@ -114,9 +123,14 @@ impl std::fmt::Debug for Setup {
     }
 }
 
-/// Returns a test. With any `needs`, it behaves like one with `#[ignore = "needs ..."]`.
-pub fn trial(name: String, needs: &[&str], case: impl FnOnce() + Send + 'static) -> Trial {
+/// Returns a test. With any `needs`, it exists only with the feature `servers`, and behaves like one
+/// with `#[ignore = "needs ..."]`.
+pub fn trial(name: String, needs: &[&str], case: impl FnOnce() + Send + 'static) -> Option<Trial> {
     let needs = Vec::from_iter(needs.iter().copied().filter(|need| !need.is_empty())).join(", ");
+    if !needs.is_empty() && !cfg!(feature = "servers") {
+        return None;
+    }
+
     // The harness prints no reason for a test with the flag, so the flag serves only to select.
     let has_flag = ARGUMENTS.ignored && !needs.is_empty();
     let trial = Trial::ignorable_test(name, move || {
@@ -129,13 +143,14 @@ pub fn trial(name: String, needs: &[&str], case: impl FnOnce() + Send + 'static)
             Err(Err(panic)) => resume_unwind(panic),
         }
     });
-    trial.with_ignored_flag(has_flag)
+    Some(trial.with_ignored_flag(has_flag))
 }
 
 /// Runs the selected tests, at most `threads` at a time. Returns whether none fails.
-pub fn run(threads: usize, mut trials: Vec<Trial>) -> bool {
+pub fn run(threads: usize, trials: impl IntoIterator<Item = Option<Trial>>) -> bool {
     // Cases on SQLite take no port, and together open more than the 256 files of a shell on macOS.
     althing_os::process::raise_file_limit();
+    let mut trials = Vec::from_iter(trials.into_iter().flatten());
     trials.retain(|trial| !ARGUMENTS.is_filtered_out(trial));
     let threads = ARGUMENTS.test_threads.map_or(threads, |wanted| wanted.min(threads));
     let arguments = Arguments { test_threads: Some(threads), ..ARGUMENTS.clone() };

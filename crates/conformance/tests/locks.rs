@@ -17,7 +17,7 @@ fn main() -> std::process::ExitCode {
     let clusters = [
         Setup::new("zookeeper", "zookeeper", zookeeper),
         Setup::new("etcd", "etcd, soak", servers::etcd),
-        Setup::new("althing_raft", "", || Some(servers::althing("raft"))),
+        Setup::new("althing_raft", "", || Some(servers::althing("raft"))).with_faults_in_xtask(),
         Setup::new("althing_paxos", "soak", || Some(servers::althing("paxos"))),
     ];
     let engines = singles.into_iter().chain(clusters.map(Setup::with_incidents_in_soak));

@@ -1,10 +1,10 @@
 //! Runs the memcached example against real memcached processes.
 
-#[path = "../../examples/memcached/client.rs"]
+#[path = "../examples/memcached/client.rs"]
 mod client;
-#[path = "../../examples/memcached/scenario.rs"]
+#[path = "../examples/memcached/scenario.rs"]
 mod scenario;
-#[path = "../../examples/memcached/server.rs"]
+#[path = "../examples/memcached/server.rs"]
 mod server;
 
 #[test]

@@ -1,19 +1,24 @@
 //! Runs the queue suite on every engine, and the tests of the brokers and the outbox.
 
+#[cfg(feature = "servers")]
 mod brokers;
 mod outbox;
 
 use std::process::ExitCode;
 
 use althing_conformance::suite::{self, Setup};
-use althing_conformance::{Deployment, orders, queue, servers};
+use althing_conformance::{Deployment, queue, servers};
 
 fn main() -> ExitCode {
-    if let Some(code) = queue::run_if_child().or_else(orders::run_if_child) {
+    let child = queue::run_if_child();
+    #[cfg(feature = "servers")]
+    let child = child.or_else(althing_conformance::orders::run_if_child);
+    if let Some(code) = child {
         return code;
     }
+
     let with_all_jobs = [
-        Setup::new("sqlite", "", servers::sqlite).equal_to_model(),
+        Setup::new("sqlite", "", servers::sqlite).equal_to_model().with_faults_in_xtask(),
         Setup::new("postgres", "postgres", servers::postgres).equal_to_model(),
         Setup::new("redis", "redis", servers::redis).equal_to_model(),
     ];
@@ -38,5 +43,7 @@ fn main() -> ExitCode {
     let engines = with_all_jobs.into_iter().chain(further.map(Setup::with_jobs_in_soak));
     let setups = engines.map(Setup::documented).chain(others);
     let results = setups.map(|setup| queue::run_on(&setup));
-    suite::exit_code(results.chain([brokers::run(), outbox::run()]))
+    #[cfg(feature = "servers")]
+    let results = results.chain([brokers::run()]);
+    suite::exit_code(results.chain([outbox::run()]))
 }

@@ -1,6 +1,6 @@
 //! Benchmark of the keyspace: nanoseconds per command and memory per key.
 //!
-//! `cargo run --release --package althing-keyspace --example throughput [KEYS]`
+//! `cargo bench --package althing-keyspace --bench throughput [KEYS]`
 
 #![expect(clippy::disallowed_methods, reason = "it measures time")]
 
@@ -17,7 +17,7 @@ const KEYS: usize = 1_000_000;
 const VALUE_SIZE: usize = 256;
 
 fn main() {
-    let argument = std::env::args().nth(1);
+    let argument = std::env::args().skip(1).find(|word| word != "--bench");
     let keys = argument.map_or(KEYS, |text| text.parse().expect("the number of keys"));
     let mut order: Vec<usize> = (0..keys).collect();
     let mut random = Random::new(1);

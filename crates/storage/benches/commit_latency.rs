@@ -1,7 +1,6 @@
 //! Measures commit latency on the local disk for reserved, zero-filled and recycled segments.
 //!
-//! `cargo run --release -p althing-storage --features real-disk --example commit_latency --
-//! FOLDER`
+//! `cargo bench -p althing-storage --features real-disk --bench commit_latency /FOLDER`
 //!
 //! The folder must be on the disk in question and empty, or absent; it is not removed.
 
@@ -20,7 +19,8 @@ use althing_storage::{Identity, OpenedStore, Options, RealDisk, Store};
 const COMMITS: u64 = 3500;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let folder = std::env::args().nth(1).ok_or("usage: commit_latency FOLDER")?;
+    let folder = std::env::args().skip(1).find(|word| word != "--bench");
+    let folder = folder.ok_or("usage: commit_latency /FOLDER")?;
     let folder = Path::new(&folder);
     let options = Options::default();
 

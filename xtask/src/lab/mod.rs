@@ -59,7 +59,8 @@ pub(crate) fn commit(root: &Path) -> Result<bool> {
     let folder = root.join("crates/cli/lab");
     fs::write(folder.join("lab.html.gz"), gzip(&build(root)?)?)?;
     let mut example = cargo(root, &["run", "--quiet", "--locked", "--package", "althing-lab"]);
-    fs::write(folder.join("fingerprint"), bytes_of(example.args(["--example", "fingerprint"]))?)?;
+    example.args(["--features", "fingerprint", "--example", "fingerprint"]);
+    fs::write(folder.join("fingerprint"), bytes_of(&mut example)?)?;
     Ok(true)
 }
 

@@ -24,23 +24,12 @@ const LIMIT: Duration = Duration::from_secs(15 * 60);
 const LONG_LIMIT: Duration = Duration::from_secs(60 * 60);
 
 /// The crates whose tests only compute. They run at the lowest priority.
-const PURE_CRATES: [&str; 7] =
-    ["atomic-commit", "consensus", "fuzz", "gossip", "keyspace", "sim", "world"];
+const PURE_CRATES: [&str; 8] =
+    ["atomic-commit", "consensus", "fuzz", "gossip", "instructions", "keyspace", "sim", "world"];
 
 /// Selects the programs that have more tests in a build with planted bugs.
 const PLANTED_PROGRAMS: &str = "--test all -p althing-atomic-commit -p althing-consensus \
                                 -p althing-sim";
-
-/// A contributor's shell can have these. They get a useless value, so a test that reads one fails.
-const CALLERS_VARIABLES: [&str; 7] = [
-    "ALTHING_CACERT",
-    "ALTHING_CONSENSUS",
-    "ALTHING_ENDPOINTS",
-    "ALTHING_ENGINE",
-    "ALTHING_USER",
-    "ETCDCTL_ENDPOINTS",
-    "ETCDCTL_USER",
-];
 
 pub(super) struct Job {
     pub(super) name: String,
@@ -85,14 +74,12 @@ impl Job {
             Work::Tests(program, tests) => {
                 let mut command = program.command_for(tests);
                 command.arg("--include-ignored");
-                command.envs(CALLERS_VARIABLES.map(|name| (name, "://not for tests")));
                 command
             }
-            Work::Doctests => {
-                let mut command = build.cargo("test --no-fail-fast --doc");
-                command.args(build.arguments.iter().filter(|word| *word != "--doc"));
-                command
+            Work::Doctests if build.has_flag("--doc") => {
+                build.cargo_for_selection("test --no-fail-fast")
             }
+            Work::Doctests => build.cargo_for_selection("test --no-fail-fast --doc"),
             Work::Planted => return run_planted(build, tally),
             Work::Python => return pytest::run(self, build, is_soak, tally),
         };

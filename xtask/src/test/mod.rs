@@ -1,4 +1,5 @@
-//! `cargo xtask test`: builds the tests, installs what the chosen ones need, and runs them.
+//! `cargo xtask test`: builds the tests that `cargo test` leaves out, installs what they need, and
+//! runs them.
 //!
 //! [`program`] lists the tests with their needs, [`plan`] makes jobs of them, [`schedule`] runs the
 //! jobs side by side, and [`tally`] reports what ran and what did not.
@@ -28,19 +29,25 @@ use crate::cost::timed;
 use crate::install::Installer;
 use crate::{compat, features, size};
 use plan::Plan;
-use program::Build;
+use program::{Build, Tests};
 use tally::Tally;
 
 /// Runs the tests. Returns `false` if one fails, or is skipped under `--no-skip`.
 pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     let mut installer = Installer::new(root);
-    let mut build = Build { root, arguments: &options.cargo_arguments, has_kafka: false };
+    let mut build = Build::new(root, options)?;
     // Once Kafka is installed, a choice of tests reuses the build of the whole run.
+    let has_suites = build.selects("althing-conformance");
     let wants_kafka =
-        options.is_whole() || build.has_suites() && installer.folder_of(need("kafka")).is_some();
+        options.is_whole() || has_suites && installer.folder_of(need("kafka")).is_some();
     let has_kafka = wants_kafka && installer.provide(need("openssl-headers")).is_ok();
     build.has_kafka = has_kafka;
 
+    // This comes first, because each build puts its own command into the target folder.
+    let done = match options.follows_cargo_test() {
+        true => timed("listing what `cargo test` runs", || build.tests_of_cargo_test())?,
+        false => Tests::new(),
+    };
     let mut plan = thread::scope(|scope| {
         if options.is_whole() {
             // Downloads leave the cores idle, so the tests are built meanwhile.
@@ -48,7 +55,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
             let installer = &mut installer;
             scope.spawn(move || timed("installing", || installer.provide_all(&needs)));
         }
-        timed("building the tests", || Plan::new(&build, options))
+        timed("building the tests", || Plan::new(&build, options, &done))
     })?;
     if options.list {
         // A reader such as `head` may stop early.
@@ -59,7 +66,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     build.has_kafka |= plan.has_need("kafka") && installer.provide(need("kafka")).is_ok();
     // The planted command takes the place of the real one in the target folder.
     if build.has_kafka != has_kafka || plan.has_need("althing-planted") {
-        plan = Plan::new(&build, options)?;
+        plan = Plan::new(&build, options, &done)?;
     }
 
     let tally = Tally::new(plan.left_to_soak.len());

@@ -62,10 +62,19 @@ impl Options {
         Ok(options)
     }
 
-    /// Returns whether all tests run.
+    /// Returns whether all tests of a tier run.
     pub(super) fn is_whole(&self) -> bool {
-        let has_choice = !self.filters.is_empty() || !self.cargo_arguments.is_empty();
-        !(has_choice || self.list || self.only_python || self.part.is_some())
+        !(self.has_choice() || self.list || self.part.is_some())
+    }
+
+    /// Returns whether the run leaves out what `cargo test` runs. A soak repeats that at a larger
+    /// size, and a choice gets all tests that it names.
+    pub(super) fn follows_cargo_test(&self) -> bool {
+        !self.soak && !self.has_choice()
+    }
+
+    fn has_choice(&self) -> bool {
+        !self.filters.is_empty() || !self.cargo_arguments.is_empty() || self.only_python
     }
 
     pub(super) fn chooses(&self, name: &str) -> bool {
@@ -118,6 +127,16 @@ mod tests {
         assert_eq!(options.cargo_arguments, ["-p", "xtask", "--lib"]);
         assert!(options.soak && options.chooses("a::two") && !options.chooses("xtask"));
         assert!(parse("--sake").expect_err("unknown").contains("--sake"));
+    }
+
+    #[test]
+    fn only_a_soak_and_a_choice_repeat_cargo_test() {
+        let follows = |line| {
+            let options = parse(line).expect("known options");
+            Options { soak: line == "--soak", ..options }.follows_cargo_test()
+        };
+        assert_eq!(["--check", "--list", "--part 1/2"].map(follows), [true; 3]);
+        assert_eq!(["--soak", "redis::", "-- -p xtask"].map(follows), [false; 3]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use althing_testbed::needs::Need;
 use anyhow::Result;
 
 use super::job::{Job, Work};
-use super::program::{Build, Needs, Program};
+use super::program::{Build, Needs, Program, Tests};
 use super::tally::Tally;
 use super::{Options, pytest};
 use crate::install::Installer;
@@ -56,20 +56,21 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Builds the test programs, and chooses among their tests.
-    pub(super) fn new(build: &Build<'_>, options: &Options) -> Result<Self> {
+    /// Builds the test programs, and chooses among their tests, except those that are `done`.
+    pub(super) fn new(build: &Build<'_>, options: &Options, done: &Tests) -> Result<Self> {
         let mut plan = Self { jobs: Vec::new(), names: Vec::new(), left_to_soak: Vec::new() };
-        let has = |flag: &str| build.arguments.iter().any(|word| word.starts_with(flag));
+        let has = |flag| build.has_flag(flag);
         if options.only_python || build.arguments.is_empty() && options.chooses("python") {
             plan.add_whole("python", Work::Python);
         }
         if !options.only_python && !has("--doc") {
-            for program in build.programs(build.cargo("test --no-run").args(build.arguments))? {
-                plan.add(&Arc::new(program), options);
+            for program in build.programs(&mut build.cargo_for_selection("test --no-run"))? {
+                plan.add(&Arc::new(program), options, done);
             }
         }
         let has_targets = ["--test", "--lib", "--bin", "--example", "--all-targets"].map(has);
-        if !options.only_python && !has_targets.contains(&true) && options.chooses("doctests") {
+        let has_doctests = !options.only_python && !has_targets.contains(&true);
+        if has_doctests && !options.follows_cargo_test() && options.chooses("doctests") {
             plan.add_whole("doctests", Work::Doctests);
         }
         options.check_filters(&plan.names, &plan.left_to_soak)?;
@@ -118,11 +119,15 @@ impl Plan {
     }
 
     /// Gives each test a job. Tests of a suite share one if they have the same group and needs.
-    fn add(&mut self, program: &Arc<Program>, options: &Options) {
+    fn add(&mut self, program: &Arc<Program>, options: &Options, done: &Tests) {
         let mut jobs: BTreeMap<_, Vec<String>> = BTreeMap::new();
         for (test, needs) in &program.tests {
             let group = test.split("::").next().unwrap_or(test);
+            let is_done = done.contains(&(program.name.clone(), test.clone()));
             for variant in variants(program, group, needs) {
+                if variant == Variant::Usual && is_done {
+                    continue;
+                }
                 let mut needs = needs.clone();
                 if let Variant::Version(version) = variant {
                     needs.extend([version, "soak"]);

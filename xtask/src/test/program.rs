@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use althing_testbed::{need, without_package_variables};
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
 
+use super::Options;
 use super::tally::{Verdict, verdicts};
 use crate::command::{cargo, text_of};
+use crate::features;
 
 /// Programs whose tests share servers. Their harness is `crates/conformance/src/suite.rs`.
 const SUITES: [&str; 3] = ["conformance/locks", "conformance/queues", "conformance/transactions"];
@@ -17,11 +19,16 @@ const SUITES: [&str; 3] = ["conformance/locks", "conformance/queues", "conforman
 /// Names in the catalog of needs.
 pub(super) type Needs = BTreeSet<&'static str>;
 
+/// Pairs of a program's name and a test's.
+pub(super) type Tests = BTreeSet<(String, String)>;
+
 /// What cargo builds in this run.
 pub(super) struct Build<'a> {
     pub(super) root: &'a Path,
     pub(super) arguments: &'a [String],
     pub(super) has_kafka: bool,
+    /// The features that add the tests which `cargo test` does not compile, as `CRATE/FEATURE`.
+    further_tests: Vec<String>,
 }
 
 /// A built test executable.
@@ -35,28 +42,74 @@ pub(super) struct Program {
     folder: PathBuf,
 }
 
-impl Build<'_> {
+impl<'a> Build<'a> {
+    pub(super) fn new(root: &'a Path, options: &'a Options) -> Result<Self> {
+        let arguments = &options.cargo_arguments;
+        let mut build = Self { root, arguments, has_kafka: false, further_tests: Vec::new() };
+
+        // `soak` is a feature of crates far below, and would compile nearly all others again.
+        let adds_tests = |feature: &&String| match feature.split_once('/') {
+            Some((package, "servers")) => build.selects(package),
+            Some((package, "soak")) => build.selects(package) && options.soak,
+            _ => false,
+        };
+        build.further_tests = features::list(root)?.iter().filter(adds_tests).cloned().collect();
+        Ok(build)
+    }
+
     /// Returns cargo with these words and the features of the run, so that it reuses the build.
     pub(super) fn cargo(&self, words: &str) -> Command {
         let mut command = cargo(self.root, &Vec::from_iter(words.split(' ')));
-        command.arg("--locked").args(self.features());
+        command.arg("--locked").arg(self.features());
         command
     }
 
-    pub(super) fn features(&self) -> Option<&'static str> {
-        if self.has_kafka {
-            return Some("--features=althing-conformance/kafka,althing-conformance/sqlx");
-        }
-        self.has_suites().then_some("--features=althing-conformance/sqlx")
+    /// Like [`Self::cargo`], for the crates and targets that the arguments select.
+    pub(super) fn cargo_for_selection(&self, words: &str) -> Command {
+        let mut command = self.cargo(words);
+        let names_crates = self.lists_packages() || self.has_flag("--workspace");
+        command.args((!names_crates).then_some("--workspace")).args(self.arguments);
+        command
     }
 
-    /// Returns whether the arguments select the crate of the suites.
-    pub(super) fn has_suites(&self) -> bool {
-        let has = |flag: &str| self.arguments.iter().any(|word| word.starts_with(flag));
-        let is_named = self.arguments.iter().any(|word| word.ends_with("althing-conformance"));
-        let lists_packages = has("-p") || has("--package");
-        // Without such a list, the name follows `--exclude`.
-        is_named == lists_packages
+    /// Returns cargo's option with the features of the run.
+    pub(super) fn features(&self) -> String {
+        let kafka = self.has_kafka.then_some("althing-conformance/kafka");
+        let features = self.further_tests.iter().map(String::as_str).chain(kafka);
+        format!("--features={}", Vec::from_iter(features).join(","))
+    }
+
+    /// Returns whether the arguments select this crate.
+    pub(super) fn selects(&self, package: &str) -> bool {
+        let is_named = self.arguments.iter().any(|word| word.ends_with(package));
+        // Without a list of packages, the name follows `--exclude`.
+        is_named == self.lists_packages()
+    }
+
+    pub(super) fn has_flag(&self, flag: &str) -> bool {
+        self.arguments.iter().any(|word| word.starts_with(flag))
+    }
+
+    fn lists_packages(&self) -> bool {
+        self.has_flag("-p") || self.has_flag("--package")
+    }
+
+    /// Returns the tests that a plain `cargo test` runs. Fails if it compiles others too.
+    pub(super) fn tests_of_cargo_test(&self) -> Result<Tests> {
+        let mut tests = Tests::new();
+        for program in self.programs(&mut cargo(self.root, &["test", "--no-run", "--locked"]))? {
+            for (test, needs) in program.tests {
+                // The system is the one need that no feature can express.
+                ensure!(
+                    needs.iter().all(|need| *need == "linux"),
+                    "`cargo test` compiles and ignores {} {test}; give it \
+                     #[cfg(feature = \"servers\")]",
+                    program.name
+                );
+                tests.extend(needs.is_empty().then(|| (program.name.clone(), test)));
+            }
+        }
+        Ok(tests)
     }
 
     /// Runs a `cargo test --no-run`, and returns its programs.

@@ -45,7 +45,7 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
         if is_soak {
             python::build_release(build.root, &tools)
         } else {
-            python::build_debug(build.root, &tools, build.features().unwrap_or_default())
+            python::build_debug(build.root, &tools, &build.features())
         }
     })?;
 

@@ -11,7 +11,7 @@ use tokio_stream::StreamExt as _;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Endpoint;
 
-use crate::support::{Cluster, Server, TEST_TIMEOUT, http};
+use crate::support::{Cluster, Server, TEST_TIMEOUT, http, wait_until};
 
 /// Maximum resident memory of a node in these tests, in bytes.
 const MEMORY_MAX: u64 = 512 << 20;
@@ -102,15 +102,14 @@ fn unfinished_bodies_share_a_memory_budget() {
         let _ = stream.write_all(&body);
         crowd.push(stream);
     }
-    assert_bounded(server, "with 900 MiB of unfinished bodies");
-    let mut refused = 0;
-    for stream in &mut crowd {
+    let is_rejected = |mut stream: &TcpStream| {
         stream.set_read_timeout(Some(Duration::from_millis(1))).expect("a valid timeout");
         let mut response = [0; 12];
-        let printed = stream.read(&mut response).is_ok_and(|count| count > 0);
-        refused += usize::from(printed && response.ends_with(b"429"));
-    }
-    assert!(refused > 0, "no request was rejected with 429");
+        stream.read(&mut response).is_ok() && response.ends_with(b"429")
+    };
+    // On a busy machine, the bodies can still be in the kernel's buffers.
+    wait_until("a request is rejected with 429", || crowd.iter().any(is_rejected));
+    assert_bounded(server, "with 900 MiB of unfinished bodies");
     drop(crowd);
     let start = std::time::Instant::now();
     while http(server.client, "POST", "/v3/kv/put", r#"{"key": "YQ=="}"#)
@@ -216,7 +215,8 @@ fn deep_nesting_is_rejected() {
 
 /// Rapid reset: the client cancels each request immediately, at no cost to itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
+#[cfg(feature = "servers")]
+#[ignore = "needs linux, time"]
 async fn rapidly_cancelled_requests_are_tolerated() {
     const CONNECTIONS: usize = 4;
     const REQUESTS: usize = 5000;
@@ -246,7 +246,8 @@ async fn rapidly_cancelled_requests_are_tolerated() {
 
 /// A thousand watchers share one connection, each with a large unread message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
+#[cfg(feature = "servers")]
+#[ignore = "needs linux, time"]
 async fn a_crowd_of_watchers_that_read_nothing_is_bounded() {
     const WATCHERS: usize = 1000;
     const VALUE: usize = 1400 << 10;

@@ -70,6 +70,8 @@ fn only_administrative_calls_and_denials_are_audited() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 fn denials_are_rate_limited_in_the_audit_log() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = folder.path().join("audit.jsonl");

@@ -356,6 +356,7 @@ async fn wait_for_expiries(channels: &Channels) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs time"]
 async fn watches_leases_and_locks_survive_kills_pauses_and_cuts() {
     let (mut cluster, links) = Cluster::start_linked(3, &[]).await;
     let channels = Channels::to(&cluster);

@@ -126,6 +126,7 @@ fn a_lost_record_is_logged_with_the_ticks_that_it_costs() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs althing-595b72c4, soak"]
 fn a_pause_is_refused_while_a_released_process_would_ignore_it() {
     let site = Site::new();

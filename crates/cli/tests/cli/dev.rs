@@ -85,6 +85,7 @@ fn a_cluster_starts_serves_and_ends_with_control_c() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs root"]
 fn a_port_of_another_network_names_another_cluster() {
     let dev = Dev::start(&[]);

@@ -92,6 +92,7 @@ fn assignment(line: &str) -> Option<(&str, &str)> {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs etcd, etcd-3.5, etcdctl, ip, namespaces"]
 fn debians_unit_starts_althing() {
     let etcdctl = program("etcdctl");
@@ -130,6 +131,7 @@ fn debians_unit_starts_althing() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs curl, etcdctl, ip, kubernetes, namespaces"]
 fn kubeadms_static_pod_starts_althing() {
     let kubeadm = need("kubernetes").path("kubeadm");
@@ -180,6 +182,7 @@ fn kubeadms_static_pod_starts_althing() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs etcdctl"]
 fn a_member_joins_with_what_etcdctl_prints_and_restarts_with_any_initial_flags() {
     let etcdctl = program("etcdctl");
@@ -256,6 +259,7 @@ fn etcds_folder_is_refused_until_althings_data_is_beside_it() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs curl"]
 fn tls_follows_the_scheme_and_etcds_restrictions() {
     let curl = program("curl");
@@ -301,6 +305,7 @@ fn tls_follows_the_scheme_and_etcds_restrictions() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs curl, etcd-3.7"]
 fn unix_sockets_and_https_metrics_work_as_in_etcd() {
     let etcd = program("etcd-3.7");
@@ -361,6 +366,7 @@ fn unix_sockets_and_https_metrics_work_as_in_etcd() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs curl, openssl"]
 fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
     let curl = program("curl");
@@ -438,6 +444,7 @@ fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs curl, etcd-3.5"]
 fn a_config_file_means_the_same_to_etcd_and_althing() {
     let etcd = program("etcd-3.5");
@@ -498,12 +505,14 @@ fn a_misspelled_security_variable_stops_serve() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs etcd, etcd-3.5, etcd-3.7"]
 fn every_flag_of_real_etcd_is_known_and_the_version_has_its_form() {
     assert_flags_and_version_of(&["etcd", "etcd-3.5", "etcd-3.7"]);
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs etcd-3.6, soak"]
 fn every_flag_of_etcd_3_6_is_known_too() {
     assert_flags_and_version_of(&["etcd-3.6"]);

@@ -82,11 +82,14 @@ fn number_of(message: &Message) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 async fn consumers_of_althing_do_not_collide() {
     work_in_a_crowd(System::althing()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs etcd-3.7"]
 async fn consumers_of_etcd_do_not_collide() {
     work_in_a_crowd(System::of_etcd(&program("etcd-3.7"))).await;
@@ -154,6 +157,7 @@ async fn the_journal_of_a_release_keeps_its_attempts_and_its_totals() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs althing-53f0baca, soak"]
 async fn a_released_consumer_works_before_and_after_a_new_one() {
     let site = Site::with_messages(System::althing(), 12).await;

@@ -30,6 +30,7 @@ async fn hold(queue: &Queue, count: usize) -> (Consumer, VecDeque<Delivery>) {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs etcd-3.7"]
 async fn locks_leases_and_queues_work_behind_the_grpc_proxy() {
     let proxy = servers::etcd_proxy().expect("it is installed");
@@ -131,6 +132,7 @@ async fn services_outlast_a_full_althing() {
 
 /// The outage is longer than the time for which any error of a server is retried.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs etcd, soak"]
 async fn services_outlast_a_full_etcd() {
     outlast_a_full_cluster(System::etcd(), Duration::from_secs(40)).await;

@@ -67,6 +67,7 @@ fn twin_clusters_do_not_harm_each_other() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs althing-595b72c4, soak"]
 fn a_twin_of_a_released_version_is_not_harmed() {
     let release = program("althing-595b72c4");
@@ -92,6 +93,7 @@ fn a_survivor_keeps_its_data_beside_a_new_majority() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs althing-595b72c4, soak"]
 fn a_survivor_of_a_released_version_keeps_its_data() {
     let release = program("althing-595b72c4");

@@ -32,6 +32,7 @@ impl Cramped {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs root"]
 fn a_filter_passes_more_than_the_disk_of_its_store_holds() {
     let cramped = Cramped::new();
@@ -49,6 +50,7 @@ fn a_filter_passes_more_than_the_disk_of_its_store_holds() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs root"]
 fn the_blocks_that_wait_leave_room_for_output() {
     let disk = SmallDisk::mount(32).expect("root mounts it");
@@ -58,6 +60,8 @@ fn the_blocks_that_wait_leave_room_for_output() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 fn a_filter_continues_with_the_output_that_it_has_kept_or_else_starts_over() {
     for (bytes, runs_of_first) in [(1_000_000, 1), (40_000_000, 2)] {
         let site = Site::new();
@@ -124,6 +128,8 @@ fn a_filter_goes_on_at_the_end_of_its_file() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 fn a_filter_completes_a_block_that_a_crash_has_torn() {
     for (size, blocks) in [("-5", "2 3 4"), ("100", "1 2 3 4")] {
         let filter = Appending::interrupted("", 24_000_000);
@@ -133,6 +139,8 @@ fn a_filter_completes_a_block_that_a_crash_has_torn() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 fn a_filter_appends_nothing_to_other_output_or_for_other_data() {
     let filter = Appending::interrupted("", 24_000_000);
     for (change, complaint) in [
@@ -151,6 +159,8 @@ fn a_filter_appends_nothing_to_other_output_or_for_other_data() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 fn output_that_nobody_reads_holds_the_tasks_back() {
     let site = Site::new();
     // The first task ends only when the others have come to a halt.
@@ -166,6 +176,7 @@ fn output_that_nobody_reads_holds_the_tasks_back() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs root"]
 fn a_full_store_ends_the_run_and_shrinks_when_its_job_is_deleted() {
     let cramped = Cramped::new();
@@ -190,6 +201,7 @@ fn a_full_store_ends_the_run_and_shrinks_when_its_job_is_deleted() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs root"]
 fn a_command_takes_no_larger_reserve_back_than_it_has_lent() {
     let cramped = Cramped::new();
@@ -217,6 +229,8 @@ fn only_a_file_without_other_tables_is_rebuilt() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 fn no_other_line_appends_to_the_output_of_an_interrupted_filter() {
     let filter = Appending::interrupted("", 24_000_000);
     let line = &filter.line;
@@ -255,6 +269,8 @@ fn results_that_are_appended_twice_get_a_warning() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 fn a_corrected_reduction_of_large_output_runs_no_block_again() {
     let site = Site::new();
     let run = "seq 2 | althing run --pipe -N1 --resume --reduce";

@@ -75,6 +75,7 @@ fn keys_behave_alike_on_a_cluster_and_in_a_file() {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs mariadb, postgres, redis"]
 async fn keys_behave_alike_on_the_databases() {
     for server in [servers::mysql(), servers::postgres(), servers::redis()] {

@@ -146,6 +146,7 @@ async fn check_acknowledged(cluster: &Cluster, ledger: &Ledger) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs time"]
 async fn nothing_acknowledged_is_lost_when_nodes_are_killed() {
     let mut cluster =
         Cluster::start(3, &["--snapshot-entries", "2000", "--corrupt-check-time", "200ms"]);

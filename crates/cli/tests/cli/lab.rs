@@ -23,6 +23,7 @@ fn fetch(url: &str) -> String {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs lab"]
 fn the_page_is_saved_and_served() {
     let page = program("lab");

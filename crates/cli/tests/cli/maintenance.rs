@@ -84,6 +84,7 @@ fn an_alarm_stops_writes_until_it_is_cleared(system: System) {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs etcdctl"]
 fn an_alarm_is_seen_by_probes_and_disarmed_by_etcdctl() {
     let etcdctl = program("etcdctl");
@@ -182,6 +183,7 @@ async fn a_large_delete_is_atomic_for_readers_and_watchers() {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs soak"]
 async fn a_delete_of_millions_causes_no_election() {
     assert_eq!(delete_atomically(2_000_000).await, 0);

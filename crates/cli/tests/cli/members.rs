@@ -357,6 +357,8 @@ async fn a_cluster_grows_to_five_and_every_member_is_replaced_while_clients_work
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 async fn a_membership_change_is_atomic_if_the_leader_is_killed_or_paused() {
     let mut cluster = Cluster::start(3, &[]);
     let clients = Arc::new(Clients::default());
@@ -405,6 +407,8 @@ async fn a_membership_change_is_atomic_if_the_leader_is_killed_or_paused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 async fn a_membership_change_is_atomic_if_the_leader_is_partitioned() {
     let (mut cluster, links) = Cluster::start_linked(3, &[]).await;
     let clients = Arc::new(Clients::default());

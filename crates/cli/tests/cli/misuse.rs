@@ -215,6 +215,7 @@ fn log_corruption_stops_the_node_and_names_the_offset() {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs root"]
 async fn a_full_disk_stops_one_node_and_loses_nothing() {
     let disk = SmallDisk::mount(48).expect("root mounts it");

@@ -105,6 +105,7 @@ fn the_settings_of_the_package_start_a_node() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs systemd"]
 fn the_systemd_unit_is_valid() {
     let analyze = program("systemd");

@@ -122,6 +122,7 @@ fn run_althing(line: &str) -> Output {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs parallel"]
 fn everyday_uses_give_the_result_of_gnu_parallel() {
     let parallel = program("parallel");

@@ -274,6 +274,7 @@ fn a_relay_moves_rows_to_their_queue_and_reports_the_refused() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs nats"]
 fn a_group_that_lost_a_part_is_not_listed_as_empty() {
     let server = servers::nats().expect("it is installed");
@@ -295,6 +296,7 @@ fn a_group_that_lost_a_part_is_not_listed_as_empty() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs nats"]
 fn a_header_beyond_the_environment_stops_no_consumer() {
     let server = servers::nats().expect("it is installed");
@@ -318,6 +320,7 @@ fn a_header_beyond_the_environment_stops_no_consumer() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs redis"]
 fn an_outage_does_not_look_like_an_empty_queue() {
     let mut redis = servers::redis().expect("it is installed");
@@ -339,6 +342,7 @@ fn an_outage_does_not_look_like_an_empty_queue() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs redis"]
 fn every_command_warns_of_an_engine_that_forgets() {
     let redis = servers::redis_with(&["--appendonly", "no"]).expect("it is installed");
@@ -387,6 +391,7 @@ fn a_rate_outlasts_its_consumer_and_an_expired_message_takes_no_turn() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres, redis, soak"]
 fn eight_workers_keep_their_rate_while_some_are_killed() {
     const ROUNDS: usize = 10;
@@ -433,6 +438,7 @@ fn a_short_run_gets_the_last_update_and_prunes_the_dead() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres"]
 fn services_wait_for_a_free_connection() {
     let server = servers::postgres().expect("it is installed");

@@ -155,6 +155,8 @@ async fn reads_by_lease_are_never_stale_under_raft() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 async fn reads_by_lease_are_never_stale_under_paxos() {
     survive("paxos").await;
 }

@@ -162,15 +162,9 @@ fn the_ring_of_the_plan_is_the_ring_of_owner() {
 }
 
 #[test]
-fn many_nodes_are_planned_and_too_many_points_are_refused() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let path = folder.path().join("nodes");
-    let write = |count: u32| {
-        let list: String = (0..count).map(|number| format!("node-{number}\n")).collect();
-        std::fs::write(&path, list).expect("a temporary file");
-    };
-    let file = path.to_str().expect("text");
-    write(3_000);
+fn many_nodes_are_planned() {
+    let nodes = file_of_nodes(3_000);
+    let file = nodes.path().to_str().expect("text");
     let arguments = ["--nodes-file", file, "--add", "new", "--keys", "20000"];
     let table = text(&arguments, "table");
     assert!(table.contains("and 2,977 more nodes; `-o json` shows all"), "{table}");
@@ -179,8 +173,14 @@ fn many_nodes_are_planned_and_too_many_points_are_refused() {
     let plan = json(&arguments);
     assert_eq!(list(&plan["nodes"]).len(), 3_001);
     assert!(list(&plan["moves"]).iter().all(|moved| moved["to"] == "new"));
+}
 
-    write(1_000_000);
+#[test]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
+fn a_million_nodes_are_refused_for_their_points() {
+    let nodes = file_of_nodes(1_000_000);
+    let file = nodes.path().to_str().expect("text");
     let output = run(&["--nodes-file", file, "-o", "json"]);
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     let error: Value = serde_json::from_slice(&output.stderr).expect("JSON");
@@ -189,6 +189,13 @@ fn many_nodes_are_planned_and_too_many_points_are_refused() {
         "{error}"
     );
     assert!(error["hint"].as_str().expect("a hint").contains("--points"), "{error}");
+}
+
+fn file_of_nodes(count: u32) -> tempfile::NamedTempFile {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    let list: String = (0..count).map(|number| format!("node-{number}\n")).collect();
+    std::fs::write(&file, list).expect("the disk has room");
+    file
 }
 
 #[test]

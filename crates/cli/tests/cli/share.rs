@@ -164,6 +164,7 @@ fn the_newest_source_restores_a_name_that_the_engine_has_lost_or_rolled_back() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs namespaces"]
 fn a_mount_is_not_replaced_and_a_full_disk_is_named() {
     need("namespaces").assert_declared();

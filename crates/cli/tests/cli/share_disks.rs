@@ -109,6 +109,7 @@ fn access_never_widens() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs acl"]
 fn the_groups_and_acls_of_the_receiver_outlast_a_new_version() {
     need("acl").assert_declared();
@@ -142,6 +143,7 @@ const MACHINES: &str = "mkdir disk a b c
     for machine in a b c; do bindfs -o attr_timeout=0,entry_timeout=0 disk $machine; done";
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs bindfs, namespaces"]
 fn machines_fetch_into_one_folder_of_a_network_disk() {
     need("bindfs").assert_declared();
@@ -158,6 +160,7 @@ fn machines_fetch_into_one_folder_of_a_network_disk() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs bindfs, namespaces"]
 fn workers_with_one_home_folder_keep_their_copies_apart() {
     need("bindfs").assert_declared();
@@ -171,6 +174,7 @@ fn workers_with_one_home_folder_keep_their_copies_apart() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs namespaces"]
 fn a_folder_of_an_image_is_replaced() {
     let site = Site::new();

@@ -191,6 +191,7 @@ fn a_damaged_or_truncated_backup_is_rejected() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs etcdctl"]
 fn etcdctl_and_the_gateway_save_the_same_backup() {
     let etcdctl = program("etcdctl");

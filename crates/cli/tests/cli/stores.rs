@@ -84,6 +84,7 @@ fn without_a_named_store_the_reports_see_the_jobs() {
 
 /// The default address belongs to the machine, so this takes a network of its own.
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs ip, root"]
 fn an_open_port_changes_no_store_and_a_lock_never_takes_the_local_file() {
     let site = Site::new();
@@ -147,6 +148,7 @@ fn a_flag_without_an_effect_stops_the_command() {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres"]
 async fn a_variable_of_libpq_takes_effect_or_stops_the_command() {
     let server = servers::postgres().expect("it is installed");
@@ -179,6 +181,7 @@ fn a_damaged_default_revocation_list_of_libpq_gets_a_warning() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs etcd"]
 fn no_member_is_added_to_etcd() {
     let etcd = servers::etcd().expect("it is installed");

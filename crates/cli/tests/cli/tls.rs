@@ -244,6 +244,7 @@ fn an_empty_root_password_is_rejected() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs curl, etcdctl"]
 fn other_clients_speak_tls_too() {
     let etcdctl = program("etcdctl");

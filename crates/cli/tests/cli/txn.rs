@@ -393,6 +393,7 @@ async fn sagas_and_reservations_work_over_grpc() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres"]
 async fn orphaned_prepared_transactions_are_found_and_resolved() {
     let setting = "max_prepared_transactions=10";
@@ -481,6 +482,7 @@ fn simulated_protocols_behave_as_documented() {
 
 /// Runs the `bank` example for a few seconds.
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs mariadb, postgres"]
 fn the_bank_of_the_readme_loses_nothing() {
     let example = althing_testbed::example("bank");

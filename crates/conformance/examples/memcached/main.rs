@@ -1,7 +1,7 @@
 //! Shards keys over memcached servers as libmemcached does. Starts five servers, stores keys, kills
 //! one server, and shows that only its keys are lost.
 //!
-//! Install memcached, then run `cargo run -p althing-ring --example memcached`.
+//! Install memcached, then run `cargo run -F servers --example memcached`.
 
 mod client;
 mod scenario;

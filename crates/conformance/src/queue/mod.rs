@@ -193,10 +193,10 @@ pub fn run_on(setup: &Setup) -> bool {
             finish(limit, case(context, &mut servers.lock()));
         })
     };
-    let faults = FAULT_CASES.iter().map(|case| fault(case, ""));
+    let faults = FAULT_CASES.iter().map(|case| fault(case, setup.fault_needs));
     let faults = faults.chain(SOAK_CASES.iter().map(|case| fault(case, "soak")));
     // The cases mostly wait.
-    suite::run(8, cases.chain(row).collect()) & suite::run(1, faults.collect())
+    suite::run(8, cases.chain(row)) & suite::run(1, faults)
 }
 
 fn trial(
@@ -204,7 +204,7 @@ fn trial(
     needs: &str,
     servers: &Arc<SharedServers>,
     case: impl FnOnce(Context, &SharedServers) + Send + 'static,
-) -> Trial {
+) -> Option<Trial> {
     let setup = &servers.setup;
     let servers = servers.clone();
     suite::trial(format!("{}{name}", setup.prefix), &[setup.needs, needs], move || {

@@ -96,7 +96,7 @@ fn trial<S: 'static>(
     needs: &str,
     start: fn() -> Option<S>,
     case: impl AsyncFnOnce(S) + Send + 'static,
-) -> Trial {
+) -> Option<Trial> {
     suite::trial(format!("brokers::{name}"), &[needs], move || {
         let servers = start().expect("it is installed");
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");

@@ -56,6 +56,7 @@ async fn three_members_survive_the_loss_of_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg(feature = "servers")]
 #[ignore = "needs etcdctl"]
 async fn a_removed_member_reports_its_removal() {
     let etcdctl = program("etcdctl");

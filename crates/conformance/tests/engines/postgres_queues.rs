@@ -7,7 +7,7 @@ use althing::outbox::{self, Outbox};
 use althing::queue::{Consumer, Message};
 use althing::schedule::Cron;
 use althing::work::Worker;
-use althing_conformance::bank::retry;
+use althing_conformance::retry;
 use althing_conformance::{Deployment, TEST_TIMEOUT, connect, eventually, servers};
 use futures_util::future::try_join_all;
 use tokio::time::{sleep, timeout};

@@ -4,6 +4,7 @@ use althing::{Althing, Error, ErrorKind};
 use althing_conformance::servers::RedisSetup;
 use althing_conformance::{connect, retry};
 
+#[cfg(feature = "servers")]
 use crate::redis_failover::redis;
 
 /// Checks the first error that a starting server cannot cause.
@@ -58,12 +59,14 @@ async fn an_incomplete_url_says_what_to_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs redis"]
 async fn a_url_of_the_wrong_topology_says_what_to_write() {
     check_wrong_topologies(redis()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs valkey, soak"]
 async fn a_url_of_the_wrong_topology_says_what_to_write_on_valkey() {
     check_wrong_topologies(RedisSetup::valkey().expect("it is installed")).await;
@@ -96,6 +99,7 @@ async fn check_wrong_topologies(setup: RedisSetup) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs openssl, redis"]
 async fn client_certificates_and_the_documented_user_work_on_every_topology() {
     let setup = RedisSetup::redis().and_then(RedisSetup::with_tls).expect("it is installed");
@@ -116,6 +120,7 @@ async fn client_certificates_and_the_documented_user_work_on_every_topology() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs redis, soak"]
 async fn sentinels_have_their_own_login_and_the_layout_of_one_server() {
     let setup = redis();

@@ -1,71 +1,38 @@
 //! The outbox, its relays and the inbox, on each database and with each driver.
 
-#[cfg(feature = "sqlx")]
+#[cfg(feature = "servers")]
 mod drivers;
-#[cfg(feature = "sqlx")]
+#[cfg(feature = "servers")]
 mod tasks;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use althing::outbox::{self, Dialect, Inbox, Outbox};
-use althing::queue::{Consumer, Message, Stage};
+use althing::queue::{Consumer, Message};
 use althing::transaction::{Connection, SqliteConnection};
 use althing::{Althing, Error, ErrorKind};
-use althing_conformance::orders::Shop;
 use althing_conformance::{Deployment, TEST_TIMEOUT, connect, servers, suite};
-use futures_util::TryStreamExt as _;
 use libtest_mimic::Trial;
 use tokio::time::{sleep, timeout};
-
-/// Lists the cases in a build without sqlx.
-#[cfg(not(feature = "sqlx"))]
-mod drivers {
-    pub(super) use check_mysql as check_postgres;
-
-    pub(super) async fn check_mysql(_: super::Deployment) {
-        panic!("the test needs `--features althing-conformance/sqlx`");
-    }
-}
 
 /// What a database needs, and the function that starts it.
 type Database = (&'static str, fn() -> Option<Deployment>);
 
-const SQLITE: Database = ("", servers::sqlite);
-const POSTGRES: Database = ("postgres", servers::postgres);
-const MARIADB: Database = ("mariadb", servers::mysql);
-const MYSQL: Database = ("mysql, soak", servers::oracle_mysql);
-
 /// Runs the selected cases. Returns whether they passed.
 pub(crate) fn run() -> bool {
-    let trials = vec![
-        trial("sqlite_relays_what_commits", SQLITE, async |database| {
-            let url = database.url();
-            let open = async || {
-                let file = rusqlite::Connection::open(url.trim_start_matches("sqlite:"));
-                SqliteConnection::from(file.expect("the file opens"))
-            };
-            check_database(&url, open().await, open().await).await;
-        }),
-        trial("postgres_relays_what_commits", POSTGRES, drivers::check_postgres),
-        trial("mariadb_relays_what_commits", MARIADB, drivers::check_mysql),
-        trial("a_failing_queue_holds_up_no_other", POSTGRES, async |database| {
-            a_failing_queue_holds_up_no_other(&database.url()).await;
-        }),
-        trial("a_hundred_kills_lose_and_double_nothing", POSTGRES, async |database| {
-            // No other test uses queues in this mode.
-            let broker = servers::postgres_advisory().expect("PostgreSQL is installed");
-            let mut shop = Shop::open(database, broker).await;
-            for kill in 1..=100 {
-                match kill {
-                    30 | 70 => shop.kill_server(kill == 70).await,
-                    _ => shop.kill_process().await,
-                }
-            }
-            println!("{}; killed {:?}", shop.finish().await, shop.kills);
-        }),
-        trial("mysql_relays_what_commits", MYSQL, drivers::check_mysql),
-    ];
+    let on_sqlite = trial("sqlite_relays_what_commits", ("", servers::sqlite), async |database| {
+        let url = database.url();
+        let open = async || {
+            let file = rusqlite::Connection::open(url.trim_start_matches("sqlite:"));
+            SqliteConnection::from(file.expect("the file opens"))
+        };
+        check_database(&url, open().await, open().await).await;
+    });
+
+    let trials = std::iter::once(on_sqlite);
+    #[cfg(feature = "servers")]
+    let trials = trials.chain(drivers::trials());
     suite::run(2, trials)
 }
 
@@ -73,7 +40,7 @@ fn trial(
     name: &str,
     (needs, start): Database,
     case: impl AsyncFnOnce(Deployment) + Send + 'static,
-) -> Trial {
+) -> Option<Trial> {
     suite::trial(format!("outbox::{name}"), &[needs], move || {
         let database = start().expect("it is installed");
         tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
@@ -94,6 +61,7 @@ trait Driver: Connection {
     }
 }
 
+#[cfg(feature = "servers")]
 macro_rules! drivers {
     ($($connection:ty: $reference:ty),*) => {$(
         impl Driver for $connection {
@@ -112,12 +80,13 @@ macro_rules! drivers {
     )*};
 }
 
+#[cfg(feature = "servers")]
 drivers!(
     tokio_postgres::Client: &Self,
-    mysql_async::Conn: &mut Self
+    mysql_async::Conn: &mut Self,
+    sqlx::PgConnection: &mut Self,
+    sqlx::MySqlConnection: &mut Self
 );
-#[cfg(feature = "sqlx")]
-drivers!(sqlx::PgConnection: &mut Self, sqlx::MySqlConnection: &mut Self);
 
 impl Driver for SqliteConnection {
     async fn write(&mut self, queue: &str, message: Message) -> Result<(), Error> {
@@ -178,53 +147,6 @@ async fn check_database(url: &str, mut one: impl Driver, mut two: impl Driver) {
     }
     relay.close().await;
     two_relays_keep_the_order_of_each_key(url, &mut one, &outbox).await;
-}
-
-async fn a_failing_queue_holds_up_no_other(url: &str) {
-    let outbox = Outbox::open(url).await.expect("a valid URL");
-    let broker = connect(url).await;
-    outbox.create_tables().await.expect("the tables exist");
-    broker.queue("full").create().await.expect("a new group");
-    let (mut client, connection) =
-        tokio_postgres::connect(url, tokio_postgres::NoTls).await.expect("it connects");
-    tokio::spawn(connection);
-    // The queue would take its 500 rows of the second batch, which the relay has read ahead.
-    let statements = "
-      ALTER TABLE althing_queue_groups
-        ADD CONSTRAINT is_full CHECK (queue <> 'full' OR sent <= 50 OR sent = 500);
-      INSERT INTO althing_outbox (queue, body, order_key)
-      SELECT 'full', n::text::bytea, 'k' FROM generate_series(1, 1500) n;
-      INSERT INTO althing_outbox (queue, body) SELECT 'other', '' FROM generate_series(1, 500);
-      INSERT INTO althing_outbox (queue, body, order_key)
-      SELECT 'full', n::text::bytea, 'k' FROM generate_series(1501, 2500) n;
-      INSERT INTO althing_outbox (queue, body) VALUES ('mail', 'behind them')";
-    client.sql(statements).await;
-    assert_eq!(outbox.obstacles().await.expect("answered"), None);
-    let relay = outbox.relay(&broker).await.expect("a relay");
-    let relaying = tokio::spawn(async move { relay.run().await });
-    let consumer = broker.queue("mail").consumer().start().await.expect("a consumer");
-    assert_eq!(next(&consumer).await.body, b"behind them");
-    let is_reported =
-        |it: BTreeMap<String, String>| it.get("full").is_some_and(|it| it.contains("is_full"));
-    while !outbox.obstacles().await.expect("answered").is_some_and(is_reported)
-        || outbox.backlogs().await.expect("counted")[0].pending > 2450
-    {
-        sleep(Duration::from_millis(50)).await;
-    }
-
-    client.sql("ALTER TABLE althing_queue_groups DROP CONSTRAINT is_full").await;
-    while !outbox.backlogs().await.expect("counted").is_empty() {
-        sleep(Duration::from_millis(50)).await;
-    }
-    relaying.abort();
-    let ready: Vec<_> =
-        broker.queue("full").peek(Stage::Ready).try_collect().await.expect("listed");
-    assert!(
-        ready
-            .into_iter()
-            .map(|it| it.message.body)
-            .eq((1..=2500).map(|it| it.to_string().into_bytes()))
-    );
 }
 
 async fn next(consumer: &Consumer) -> Message {

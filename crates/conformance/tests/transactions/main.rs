@@ -126,5 +126,5 @@ fn run_on(engine: &str, needs: &str, start: fn() -> Option<Deployment>) -> bool 
     let groups = [(TESTS, ""), (SOAK_TESTS, "soak"), (POOLER_TESTS, "pgbouncer, soak")];
     let trials = groups.iter().flat_map(|(tests, needs)| tests.iter().map(|it| trial(it, *needs)));
     // The tests mostly wait for a disk or a restarting server.
-    suite::run(4, trials.collect())
+    suite::run(4, trials)
 }

@@ -1,6 +1,7 @@
 //! Tests of the client API over real sockets, against a node with a real log.
 
 mod auth;
+#[cfg(feature = "soak")]
 mod backup;
 mod gateway;
 mod grpc_health;

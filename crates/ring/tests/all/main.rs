@@ -6,7 +6,6 @@ mod compatibility;
 mod examples;
 mod formats;
 mod hostile;
-mod memcached;
 mod properties;
 mod serde;
 mod tower;

@@ -1,5 +1,10 @@
 //! Runs many seeds on all cores, and checks determinism and past regressions.
 
+#![cfg_attr(
+    not(feature = "servers"),
+    allow(dead_code, unused_imports, reason = "some helpers serve only the long tests")
+)]
+
 use std::collections::VecDeque;
 use std::num::NonZero;
 use std::ops::Range;
@@ -12,7 +17,7 @@ use althing_consensus::raft::Raft;
 use althing_consensus::replication::{self, Machine};
 use althing_core::{Index, NodeId, Random, Time};
 use althing_sim::{
-    Consensus, Fault, FaultSet, Invariant, LeaderGuarantee, Mark, Options, PaxosProtocol, Protocol,
+    Consensus, Fault, FaultSet, Invariant, LeaderGuarantee, Options, PaxosProtocol, Protocol,
     RaftProtocol, Schedule, Settings, Summary, TraceLevel, run, run_bytes, run_with,
 };
 
@@ -109,21 +114,33 @@ fn run_many(seeds: Range<u64>, options: &Options) -> Summary {
 }
 
 #[test]
+fn a_hundred_seeds_break_no_invariant() {
+    // These follow the seeds of a soak.
+    run_clean(100_001..100_051, Consensus::Raft);
+    run_clean(100_051..100_101, Consensus::Paxos);
+}
+
+#[test]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 fn no_seed_breaks_an_invariant_on_raft() {
     run_clean(seeds(), Consensus::Raft);
 }
 
 #[test]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 fn no_seed_breaks_an_invariant_on_multi_paxos() {
     run_clean(seeds(), Consensus::Paxos);
 }
 
 #[test]
+#[cfg(feature = "soak")]
 #[ignore = "needs soak"]
 fn ten_thousand_seeds_meet_every_fault_and_branch() {
     for consensus in [Consensus::Raft, Consensus::Paxos] {
         let summary = run_clean(1..10_001, consensus);
-        let missing: Vec<Mark> = summary.coverage.missing().collect();
+        let missing: Vec<_> = summary.coverage.missing().collect();
         assert!(missing.is_empty(), "never covered on {consensus:?}: {missing:?}");
     }
 }
@@ -186,6 +203,8 @@ fn trace_hashes_are_the_same_on_every_machine() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 fn disabled_faults_are_not_injected() {
     let fault_free = Options { faults: FaultSet::NONE, ..Options::default() };
     let summary = run_many(1..200, &fault_free);
@@ -229,6 +248,8 @@ fn any_bytes_are_a_deterministic_schedule() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 fn a_steady_load_has_the_requested_rate() {
     let cases = [(1..201, Duration::from_secs(2)), (1..21, Duration::from_secs(120))];
     for (seeds, storm) in cases {
@@ -245,6 +266,8 @@ fn a_steady_load_has_the_requested_rate() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 fn snapshots_take_turns_and_none_waits_forever() {
     for consensus in [Consensus::Raft, Consensus::Paxos] {
         let operations = NonZero::new(16);
@@ -324,6 +347,8 @@ impl<R: replication::Protocol, P: Protocol<Replica = Machine<R>>> Protocol for M
 }
 
 #[test]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
 fn a_replay_up_to_the_commit_mark_is_safe_and_one_beyond_it_is_not() {
     for consensus in [Consensus::Raft, Consensus::Paxos] {
         let options = Options { consensus, ..Options::default() };
@@ -391,8 +416,8 @@ fn a_panic_is_reported_as_a_violation() {
 }
 
 /// Stands for the tests that only a build with that feature has.
-#[cfg(not(feature = "planted-bugs"))]
 #[test]
+#[cfg(all(feature = "soak", not(feature = "planted-bugs")))]
 #[ignore = "needs planted-bugs, soak"]
 fn planted_bugs_are_found() {
     panic!("the test needs `--features althing-sim/planted-bugs`");

@@ -64,6 +64,8 @@ pub const EVERYDAY: &[Need] = &[
     new("namespaces", "", Machine(|| can_unshare(&["--map-root-user", "--mount", "--net"]))),
     new("root", "", Machine(|| can_unshare(&["--mount", "--net"]))),
     new("planted-bugs", "", Run),
+    // Many rounds or seeds, on a subject that a shorter test of `cargo test` has too.
+    new("time", "", Run),
 ];
 
 /// What only the tests of a soak need.

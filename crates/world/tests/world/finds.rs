@@ -2,6 +2,8 @@
 //!
 //! A test skips the seeds that lack the features which its bug concerns.
 
+#![cfg_attr(not(feature = "soak"), allow(dead_code, reason = "only a soak hunts"))]
+
 use althing_engine_api::support::planted::Bug;
 
 use crate::mix::{Mix, Switch};
@@ -21,6 +23,7 @@ macro_rules! planted_bugs {
         }
 
         $(#[test]
+        #[cfg(feature = "soak")]
         #[ignore = "needs soak"]
         fn $test() {
             let planted = || Some(stringify!($bug).to_owned());

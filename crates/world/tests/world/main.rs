@@ -32,7 +32,10 @@ use std::ops::Range;
 
 use crate::mix::{Mix, Switch};
 
-const SEEDS: u64 = 500;
+/// The number of seeds in `cargo test`.
+const FIRST_SEEDS: u64 = 50;
+/// So many seeds meet every feature and fault.
+const COVERING_SEEDS: u64 = 500;
 /// A test stops after this many, and explains the first.
 const FAILURES_MAX: usize = 20;
 
@@ -57,11 +60,19 @@ fn one_seed_gives_one_run() {
 #[test]
 fn every_seed_keeps_the_rules() {
     let first = number_in("ALTHING_SEED");
-    let count = number_in("ALTHING_SEEDS").unwrap_or(if first.is_some() { 1 } else { SEEDS });
+    let usual_count = if first.is_some() { 1 } else { FIRST_SEEDS };
+    let count = number_in("ALTHING_SEEDS").unwrap_or(usual_count);
     assert!(count > 0, "ALTHING_SEEDS must be at least 1");
 
     let first = first.unwrap_or(0);
     check(first..first + count);
+}
+
+#[test]
+#[cfg(feature = "servers")]
+#[ignore = "needs time"]
+fn further_seeds_meet_every_feature_and_fault() {
+    check(FIRST_SEEDS..FIRST_SEEDS + COVERING_SEEDS);
 }
 
 /// The soak has found this run, in which a task returned after an operator had settled its call.
@@ -70,6 +81,7 @@ fn a_doubled_send_gets_a_warning() {
     check(34_242..34_243);
 }
 
+#[cfg(feature = "soak")]
 macro_rules! soak {
     ($($test:ident $seeds:expr;)*) => {$(
         #[test]
@@ -81,6 +93,7 @@ macro_rules! soak {
 }
 
 /// The parts let several machines share the seeds.
+#[cfg(feature = "soak")]
 mod soak {
     soak! {
         part_1 0..10_000;
@@ -129,5 +142,5 @@ fn check(seeds: Range<u64>) {
     println!("seeds that have met each feature and fault: {met:?}");
     let drawn = Switch::ALL.iter().map(|(switch, ..)| *switch);
     let unmet = Vec::from_iter(drawn.filter(|switch| !met.contains_key(switch)));
-    assert!(unmet.is_empty() || count < SEEDS, "no seed has met {unmet:?}");
+    assert!(unmet.is_empty() || count < COVERING_SEEDS, "no seed has met {unmet:?}");
 }

@@ -15,7 +15,7 @@ including error codes and messages. Fields whose values depend on the server are
 presence. Althing's extra fields are numbered from 1000.
 
 The table has only the compared cases. The test fails if it is out of date. To regenerate the page,
-run `UPDATE_GOLDENFILES=1 cargo test -p althing-cli compatibility::`.
+run `UPDATE_GOLDENFILES=1 cargo xtask test compatibility::`.
 
 | Call | Cases compared | Differences (case: Althing's behaviour) |
 |---|---:|---|

@@ -144,6 +144,7 @@ fn behind_a_proxy_it_has_the_public_name_and_path() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs curl"]
 fn it_serves_https() {
     let curl = program("curl");
@@ -192,6 +193,7 @@ fn a_scraper_needs_the_token_and_a_probe_does_not() {
 
 /// The prefix is also the name of a page.
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs nginx"]
 fn the_guides_login_proxy_names_the_user_of_an_action() {
     let (folder, engine) = engine();

@@ -10,6 +10,7 @@ use crate::support::{Background, althing, wait_until};
 const BEAT: Duration = Duration::from_secs(2);
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs redis"]
 fn twenty_viewers_cost_as_much_as_one_and_none_cost_nothing() {
     let setup = RedisSetup::redis().expect("it is installed");
@@ -46,6 +47,7 @@ fn twenty_viewers_cost_as_much_as_one_and_none_cost_nothing() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs redis"]
 fn an_unreachable_engine_leaves_the_old_data_as_old() {
     let mut redis = servers::redis().expect("it is installed");
@@ -65,6 +67,7 @@ fn an_unreachable_engine_leaves_the_old_data_as_old() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs nats"]
 fn a_broker_lists_its_dead_only_on_request() {
     let nats = servers::nats().expect("it is installed");
@@ -96,6 +99,7 @@ fn a_development_cluster_has_a_console() {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs rabbitmq"]
 async fn the_queues_of_rabbitmq_are_checked_once_they_are_named() {
     let rabbitmq = servers::rabbitmq().expect("it is installed");

@@ -1,8 +1,10 @@
 //! `althing console`: who may use it, what it costs the engine, and its pages in a browser.
 
 mod access;
+#[cfg(feature = "servers")]
 mod browser;
 mod engines;
+#[cfg(feature = "servers")]
 mod incidents;
 mod probes;
 mod stage;

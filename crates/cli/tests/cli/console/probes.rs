@@ -28,6 +28,7 @@ fn monitored(stage: &mut Stage, words: &str, rest: &str) -> u16 {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs redis"]
 async fn each_service_is_live_but_not_ready_without_its_engine() {
     let mut redis = servers::redis().expect("it is installed");
@@ -79,6 +80,7 @@ async fn a_process_whose_log_is_blocked_is_not_live() {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs redis"]
 async fn a_full_unsafe_or_demoted_redis_is_not_healthy() {
     let setup = RedisSetup::redis().expect("it is installed");
@@ -99,6 +101,7 @@ async fn a_full_unsafe_or_demoted_redis_is_not_healthy() {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres"]
 async fn a_read_only_session_tells_a_blocked_or_demoted_postgres() {
     let postgres = servers::postgres().expect("it is installed");
@@ -151,6 +154,7 @@ async fn a_read_only_session_tells_a_blocked_or_demoted_postgres() {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres"]
 async fn a_migration_behind_a_long_read_names_that_session() {
     let postgres = servers::postgres().expect("it is installed");
@@ -170,6 +174,7 @@ async fn a_migration_behind_a_long_read_names_that_session() {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs mariadb"]
 async fn a_backup_that_locks_mariadb_is_not_healthy() {
     use mysql_async::prelude::Queryable as _;
@@ -183,6 +188,7 @@ async fn a_backup_that_locks_mariadb_is_not_healthy() {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres"]
 async fn a_standby_without_its_primary_is_not_healthy() {
     let mut postgres = servers::postgres().expect("it is installed");
@@ -225,6 +231,7 @@ async fn a_transaction_that_stays_open_on_sqlite_is_not_healthy() {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres"]
 async fn a_monitoring_login_sees_a_forgotten_transaction() {
     let postgres = servers::postgres().expect("it is installed");
@@ -239,6 +246,7 @@ async fn a_monitoring_login_sees_a_forgotten_transaction() {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs redis"]
 async fn a_login_without_hscan_sees_the_first_retries() {
     let setup = RedisSetup::redis().expect("it is installed");

@@ -18,6 +18,7 @@ fn sqlite_keeps_the_work_of_a_release() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs redis"]
 fn redis_keeps_the_work_of_a_release() {
     let site = Site::new();
@@ -32,6 +33,7 @@ fn redis_keeps_the_work_of_a_release() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres"]
 fn postgres_keeps_the_work_of_a_release_and_takes_the_script() {
     let server = servers::postgres().expect("it is installed");
@@ -47,6 +49,7 @@ fn postgres_keeps_the_work_of_a_release_and_takes_the_script() {
 }
 
 #[test]
+#[cfg(feature = "servers")]
 #[ignore = "needs mariadb"]
 fn mariadb_keeps_the_work_of_a_release_and_takes_the_script() {
     let server = servers::mysql().expect("it is installed");

@@ -16,24 +16,28 @@ use crate::support::Cluster;
 const SAGAS: usize = 40;
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres"]
 async fn on_postgres() {
     sagas_run_once_and_expire(&servers::postgres().expect("it is installed").url()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs mariadb"]
 async fn on_mariadb() {
     sagas_run_once_and_expire(&servers::mysql().expect("it is installed").url()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs redis"]
 async fn on_redis() {
     sagas_run_once_and_expire(&servers::redis().expect("it is installed").url()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs zookeeper"]
 async fn on_zookeeper_which_has_no_queues() {
     let server = servers::zookeeper_with(1, "").expect("it is installed");
@@ -120,6 +124,7 @@ async fn a_census_of_too_many_sagas_has_the_oldest_and_the_newest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres"]
 async fn a_saga_starts_only_with_its_commit() {
     let server = servers::postgres().expect("it is installed");

@@ -56,6 +56,7 @@ async fn stored_transactions_go_on_where_they_were() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs althing-53f0baca, soak"]
 async fn the_last_release_reads_a_large_saga_and_sends_no_call_without_its_body() {
     let service = Service::start().await;
@@ -93,6 +94,7 @@ async fn the_last_release_reads_a_large_saga_and_sends_no_call_without_its_body(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs althing-595b72c4, soak"]
 async fn the_released_coordinator_and_client_work_beside_this_one() {
     let service = Service::start().await;

@@ -25,6 +25,7 @@ macro_rules! on_althing_and_etcd {
             }
 
             #[test]
+            #[cfg(feature = "servers")]
             #[ignore = "needs etcd"]
             fn on_etcd() {
                 super::$test($crate::support::System::etcd());

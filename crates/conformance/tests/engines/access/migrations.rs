@@ -22,6 +22,7 @@ const MYSQL: &str = "
     CALL {prefix}_queue_schema_4() $$";
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres"]
 async fn a_migration_runs_once_on_postgres() {
     let deployment = servers::postgres().expect("it is installed");
@@ -30,6 +31,7 @@ async fn a_migration_runs_once_on_postgres() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs mariadb"]
 async fn a_migration_runs_once_on_mariadb() {
     let deployment = servers::mysql().expect("it is installed");
@@ -88,6 +90,7 @@ const OLD_ROWS: &str = "
          (1, 2, 'waiting', '2026-01-01', '2026-01-01', 0, '', 'ready', NULL{four});";
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres"]
 async fn version_1_keeps_its_messages_and_its_clients_on_postgres() {
     let deployment = servers::postgres().expect("it is installed");
@@ -98,6 +101,7 @@ async fn version_1_keeps_its_messages_and_its_clients_on_postgres() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs mariadb"]
 async fn version_1_keeps_its_messages_and_its_clients_on_mariadb() {
     let deployment = servers::mysql().expect("it is installed");
@@ -144,6 +148,7 @@ async fn version_1_keeps_its_messages_on_sqlite() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres"]
 async fn version_2_serves_a_user_who_may_not_migrate_on_postgres() {
     let scripts = [
@@ -157,6 +162,7 @@ async fn version_2_serves_a_user_who_may_not_migrate_on_postgres() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs mariadb"]
 async fn version_2_serves_a_user_who_may_not_migrate_on_mariadb() {
     let scripts =

@@ -1,15 +1,23 @@
 //! How clients reach each engine: URLs, TLS, permissions, connection limits and replaced stores.
 
+#[cfg(feature = "servers")]
 mod blocked;
+#[cfg(feature = "servers")]
 mod failovers;
+#[cfg(feature = "servers")]
 mod logins;
 mod migrations;
+#[cfg(feature = "servers")]
 mod replaced;
+#[cfg(feature = "servers")]
 mod rights;
 mod secrets;
+#[cfg(feature = "servers")]
 mod settings;
+#[cfg(feature = "servers")]
 mod tls;
 mod tokens;
+#[cfg(feature = "servers")]
 mod topologies;
 mod urls;
 
@@ -18,7 +26,7 @@ use std::time::Duration;
 
 use althing::transaction::Connection as _;
 use althing::{Althing, ErrorKind};
-use althing_conformance::bank::retry;
+use althing_conformance::retry;
 use althing_conformance::{Deployment, TEST_TIMEOUT, connect};
 use tempfile::TempDir;
 use tokio_postgres::NoTls;

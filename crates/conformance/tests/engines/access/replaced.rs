@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use althing_conformance::bank::retry;
+use althing_conformance::retry;
 use althing_conformance::{Deployment, Proxy, connect, servers};
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use althing::engine::Kind;
 use althing::{Althing, Write};
-use althing_conformance::bank::retry;
+use althing_conformance::retry;
 use althing_conformance::{Deployment, Proxy, TEST_TIMEOUT, connect, servers};
 use althing_testbed::{clean_command, program};
 use tokio::time::{sleep, timeout};

@@ -3,7 +3,7 @@
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 
 use althing::ErrorKind::{Denied, Input};
-use althing_conformance::bank::retry;
+use althing_conformance::retry;
 use althing_conformance::{connect, eventually, servers};
 use althing_testbed::{clean_command, program};
 use tempfile::TempDir;

@@ -11,6 +11,7 @@ async fn draw(althing: &Althing) -> Token {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres"]
 async fn tokens_grow_after_a_logical_upgrade_of_postgres() {
     let server = servers::postgres().expect("it is installed");
@@ -31,6 +32,7 @@ async fn tokens_grow_after_a_logical_upgrade_of_postgres() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "servers")]
 #[ignore = "needs mariadb"]
 async fn tokens_grow_after_a_dump_of_only_the_schema_of_mariadb() {
     let server = servers::mysql().expect("it is installed");

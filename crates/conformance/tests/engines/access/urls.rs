@@ -6,6 +6,7 @@ use althing_conformance::{connect, servers};
 use super::{administer, lock_once, shared_folder};
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs postgres"]
 async fn postgres_takes_the_urls_of_libpq() {
     let folder = shared_folder();
@@ -43,6 +44,7 @@ async fn a_refused_connection_has_one_cause_and_a_next_step() {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs mariadb"]
 async fn mysql_is_reached_through_its_socket() {
     let server = servers::mysql().expect("it is installed");
@@ -51,6 +53,7 @@ async fn mysql_is_reached_through_its_socket() {
 }
 
 #[tokio::test]
+#[cfg(feature = "servers")]
 #[ignore = "needs redis"]
 async fn redis_is_reached_through_its_socket() {
     let folder = shared_folder();
