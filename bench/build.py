@@ -32,7 +32,7 @@ def main() -> None:
 
 
 def build(line: str, folder: Path) -> float:
-    """Returns the processor time. A user has none of the variables by which CI saves room."""
+    """Returns the processor time. A user has none of a contributor's variables."""
     variables = {
         name: value
         for name, value in os.environ.items()

@@ -30,9 +30,6 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-15]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
-    env:
-      # A runner's disk is small.
-      CARGO_INCREMENTAL: 0
     steps:
       - uses: actions/checkout@v5
       - run: rustup toolchain install
