@@ -58,8 +58,8 @@ pub(crate) fn lint_each(root: &Path) -> Result<bool> {
     Ok(passed)
 }
 
-/// Checks that the tests add no feature to what `cargo run` has compiled, because that would compile
-/// all crates above it again. `cargo xtask test` may add features to Althing's own crates.
+/// Checks that the tests add no feature to what `cargo run` has compiled, because that would
+/// compile all crates above it again. `cargo xtask test` may add features to Althing's own crates.
 pub(crate) fn check_shared_build(root: &Path) -> Result<bool> {
     let tree = |arguments: &[&str]| -> Result<BTreeSet<String>> {
         let mut tree = cargo(root, &["tree", "--prefix=none", "--format={p} {f}"]);

@@ -123,8 +123,8 @@ impl std::fmt::Debug for Setup {
     }
 }
 
-/// Returns a test. With any `needs`, it exists only with the feature `servers`, and behaves like one
-/// with `#[ignore = "needs ..."]`.
+/// Returns a test. With any `needs`, it exists only with the feature `servers`, and behaves like
+/// one with `#[ignore = "needs ..."]`.
 pub fn trial(name: String, needs: &[&str], case: impl FnOnce() + Send + 'static) -> Option<Trial> {
     let needs = Vec::from_iter(needs.iter().copied().filter(|need| !need.is_empty())).join(", ");
     if !needs.is_empty() && !cfg!(feature = "servers") {

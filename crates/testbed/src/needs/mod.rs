@@ -1,8 +1,8 @@
 //! What a test needs beyond Rust: another program, a right, or the time of a soak.
 //!
 //! Such a test is marked `#[ignore = "needs postgres, pgbouncer"]`, with names of the catalog.
-//! `cargo test` shows that reason. `cargo xtask test` reads it, installs what it names, and lets
-//! the test find nothing else.
+//! `cargo test` does not compile it. `cargo xtask test` reads that reason, installs what it names,
+//! and lets the test find nothing else.
 
 mod catalog;
 
