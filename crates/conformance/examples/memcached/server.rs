@@ -80,7 +80,6 @@ impl Drop for Memcached {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "waits for a child process to start")]
 fn pause() {
     thread::sleep(READY_CHECK_INTERVAL);
 }
