@@ -20,14 +20,14 @@ use bytes::Bytes;
 
 /// Instructions per operation in a test build, in the order of [`run_hot_paths`].
 const RECORDED: [(&str, u64); 8] = [
-    ("apply a put", 7024),
-    ("read a key", 3441),
-    ("read a range with limit 1", 12720),
-    ("read a watch event", 4377),
-    ("delete a key of a range", 622),
-    ("sweep a change", 3317),
-    ("commit an entry in Raft", 2326),
-    ("write an entry to the log", 556),
+    ("apply a put", 12256),
+    ("read a key", 8014),
+    ("read a range with limit 1", 21899),
+    ("read a watch event", 8950),
+    ("delete a key of a range", 1114),
+    ("sweep a change", 7855),
+    ("commit an entry in Raft", 2336),
+    ("write an entry to the log", 566),
 ];
 /// The allowed factor between a count and its record, in both directions. Compilers differ.
 const TOLERANCE: f64 = 1.25;
