@@ -79,6 +79,8 @@ fn test_on_arm_linux(root: &Path) -> Result<bool> {
         test.env("CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS", "true");
         // That test starts this machine's rustc, which the emulator cannot run.
         test.args(["--", "--skip", "old_program_runs_without_default_features"]);
+        // `--tests` builds no example.
+        test.args(["--skip", "the_example_of_a_circle"]);
         has_passed &= succeeds(&mut test)?;
     }
     Ok(has_passed)

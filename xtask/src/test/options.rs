@@ -35,7 +35,7 @@ impl Options {
             match word.as_str() {
                 _ if !word.starts_with('-') => options.filters.push(word),
                 "--" if is_for_cargo => {
-                    let command = "cargo test NAME -- --include-ignored OPTION";
+                    let command = "cargo test -F servers NAME -- --include-ignored OPTION";
                     return Err(format!("options of a test program need `{command}`"));
                 }
                 _ if is_for_cargo => {
