@@ -14,7 +14,7 @@ macro_rules! examples {
 examples! {
     election [] => "c leads";
     exclusive [] => "released the lock";
-    fenced [] => "with tokens: two deposits";
+    fenced [] => "first teller:  is refused: its token";
     pool [] => "b failed";
     primes ["mem:", "2"] => "17984 primes";
     queue [] => "shipped milk in attempt 2";
