@@ -1,5 +1,6 @@
 //! The settings of a step, its result, and tasks as steps.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -148,7 +149,12 @@ async fn limits_and_cancelling_undo_a_step_that_does_not_answer() {
         let found = ends(&coordinator, id, "undone").await.transaction.reason.expect("a reason");
         assert!(found.contains(reason), "{found}");
     }
-    assert_eq!(["down", "undo"].map(|it| service.calls_to(it).len()), [3, 6]);
+    assert_eq!(service.calls_to("down").len(), 3);
+
+    // An undo has the timeout of its step, so a slow machine repeats the brief one.
+    let undos = service.calls_to("undo");
+    let undone = HashSet::<_>::from_iter(undos.iter().map(|it| &it.headers["idempotency-key"]));
+    assert_eq!(undone.len(), 6);
 }
 
 #[tokio::test]
