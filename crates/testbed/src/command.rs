@@ -3,10 +3,29 @@
 use std::ffi::OsStr;
 use std::process::Command;
 
+/// The variables that change the colour and the width of a program's output.
+const APPEARANCE: [&str; 5] = ["CLICOLOR", "CLICOLOR_FORCE", "COLUMNS", "FORCE_COLOR", "NO_COLOR"];
+
 /// Returns a command for `program` without the caller's settings for Althing and etcd, which can
-/// name a real store. `ALTHING_TEST_CONSENSUS` selects the protocol for a whole test run.
+/// name a real store, and for the terminal. `ALTHING_TEST_CONSENSUS` selects the protocol for a
+/// whole test run.
+///
+/// # Panics
+/// A shell would misread the path of the temporary folder. Tests write such paths into shell lines,
+/// which would then change other files.
 pub fn clean_command(program: impl AsRef<OsStr>) -> Command {
+    let temporary = std::env::temp_dir();
+    let is_plain = |character: char| character.is_alphanumeric() || "/._-+".contains(character);
+    assert!(
+        temporary.to_string_lossy().chars().all(is_plain),
+        "the tests need a temporary folder with only letters, digits and /._-+ in its path, not \
+         {temporary:?}; run them with TMPDIR=/tmp"
+    );
+
     let mut command = Command::new(program);
+    for name in APPEARANCE {
+        command.env_remove(name);
+    }
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if ["ALTHING_", "ETCD_", "ETCDCTL_"].iter().any(|prefix| text.starts_with(prefix)) {

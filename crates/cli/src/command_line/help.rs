@@ -118,9 +118,15 @@ mod tests {
         }
     }
 
+    /// Returns the help that a line prints in a wide terminal, whichever terminal the tests have.
+    fn help_of(line: &str) -> String {
+        let help = root_command().term_width(100).try_get_matches_from(line.split(' '));
+        help.expect_err("clap returns the help as an error").to_string()
+    }
+
     #[test]
     fn the_top_level_help_has_groups_options_and_exit_codes() {
-        let help = root_command().render_help().to_string();
+        let help = root_command().term_width(100).render_help().to_string();
         for expected in ["Spread work:\n  run ", "--endpoints", "--version", "permission denied"] {
             assert!(help.contains(expected), "{expected}: {help}");
         }
@@ -128,8 +134,7 @@ mod tests {
 
     #[test]
     fn the_help_of_run_starts_with_fifteen_options() {
-        let help = root_command().try_get_matches_from(["althing", "run", "--help"]);
-        let help = help.expect_err("clap returns the help as an error").to_string();
+        let help = help_of("althing run --help");
         let first = help.split("\n\n").find(|section| section.contains(" --slots "));
         let first = first.expect("a section has it");
 
@@ -141,8 +146,7 @@ mod tests {
     #[test]
     fn each_global_option_takes_one_line_of_a_subcommands_help() {
         let count = root_command().get_arguments().filter(|it| it.is_global_set()).count();
-        let help = root_command().try_get_matches_from(["althing", "kv", "get", "--help"]);
-        let help = help.expect_err("clap returns the help as an error").to_string();
+        let help = help_of("althing kv get --help");
         let (_, section) = help.split_once("Global options:\n").expect("the heading exists");
         assert_eq!(section.lines().take_while(|line| !line.is_empty()).count(), count, "{help}");
     }

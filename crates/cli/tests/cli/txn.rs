@@ -258,7 +258,7 @@ async fn reservations_are_confirmed_or_cancelled_over_http() {
     let base = format!("http://{}/v1/transactions", coordinator.address());
 
     althing_tls::ensure_default_provider();
-    let client = reqwest::Client::new();
+    let client = reqwest::Client::builder().no_proxy().build().expect("a client");
     let ask = async |path: &str, body: Value| {
         let send = async || client.post(format!("{base}{path}")).json(&body).send().await;
         let response = retry(send).await;
