@@ -43,6 +43,9 @@ impl Server {
     }
 
     async fn start_with(change: impl FnOnce(&mut Settings)) -> Self {
+        // The nodes of many tests share this process, and a shell on macOS allows 256 files.
+        althing_os::process::raise_file_limit();
+
         let data = TempDir::new().expect("there is room for a folder");
         let bind = || TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
         let listeners = Listeners { client: bind(), peer: bind() };

@@ -25,6 +25,8 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) async fn start() -> Self {
+        althing_os::process::raise_file_limit();
+
         let data = TempDir::new().expect("there is room for a folder");
         let bind = || TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
         let listeners = Listeners { client: bind(), peer: bind() };
