@@ -50,7 +50,9 @@ fn without_a_named_store_the_reports_see_the_jobs() {
     const UNNAMED: &str = "unset ALTHING_ENGINE; export XDG_STATE_HOME=$PWD;";
     let site = Site::new();
     let enter = |line: &str| site.enter(&format!("{UNNAMED} {line}"));
-    let file = format!("sqlite:{}", site.path("althing/jobs.db").display());
+    // `$PWD` has no symbolic links, and the temporary folder of macOS has one.
+    let folder = site.path("").canonicalize().expect("it exists");
+    let file = format!("sqlite:{}", folder.join("althing/jobs.db").display());
     let commands_elsewhere = |variables: &str| {
         let (_, shown, _) = enter(&format!("{variables} althing engine show -o json"));
         let shown: Value = serde_json::from_str(&shown).expect("JSON");

@@ -153,8 +153,8 @@ async fn limits_and_cancelling_undo_a_step_that_does_not_answer() {
 
     // An undo has the timeout of its step, so a slow machine repeats the brief one.
     let undos = service.calls_to("undo");
-    let undone = HashSet::<_>::from_iter(undos.iter().map(|it| &it.headers["idempotency-key"]));
-    assert_eq!(undone.len(), 6);
+    let keys = undos.iter().map(|it| it.headers["idempotency-key"].as_bytes());
+    assert_eq!(keys.collect::<HashSet<_>>().len(), 6);
 }
 
 #[tokio::test]
