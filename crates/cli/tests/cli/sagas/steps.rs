@@ -1,6 +1,5 @@
 //! The settings of a step, its result, and tasks as steps.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -152,9 +151,11 @@ async fn limits_and_cancelling_undo_a_step_that_does_not_answer() {
     assert_eq!(service.calls_to("down").len(), 3);
 
     // An undo has the timeout of its step, so a slow machine repeats the brief one.
-    let undos = service.calls_to("undo");
-    let keys = undos.iter().map(|it| it.headers["idempotency-key"].as_bytes());
-    assert_eq!(keys.collect::<HashSet<_>>().len(), 6);
+    let (brief, others): (Vec<_>, Vec<_>) = service.calls_to("undo").into_iter().partition(|it| {
+        it.headers["althing-transaction"].to_str().expect("text").contains("timeout")
+    });
+    assert!(!brief.is_empty());
+    assert_eq!(others.len(), 5);
 }
 
 #[tokio::test]
