@@ -28,6 +28,10 @@ pub(super) struct Script {
     pub(super) places: BTreeMap<usize, InsertionPoint>,
     /// Whether it expands `$1`, `$@` or `$*`.
     pub(super) reads_arguments: bool,
+    /// The words of each command, from its program on.
+    pub(super) commands: Vec<Vec<Vec<u8>>>,
+    /// The names of the functions that it defines.
+    pub(super) functions: Vec<Vec<u8>>,
 }
 
 impl Script {
@@ -38,8 +42,8 @@ impl Script {
         if reader.is_unclear {
             reader.restrict_values(0..text.len(), AllowedValues::Nothing(Refusal::Unclear));
         }
-        let Reader { places, reads_arguments, .. } = reader;
-        Self { text, places, reads_arguments }
+        let Reader { places, reads_arguments, commands, functions, .. } = reader;
+        Self { text, places, reads_arguments, commands, functions }
     }
 }
 
@@ -105,6 +109,14 @@ impl Reader<'_> {
                 }
             };
 
+            let words = list.command.words.iter().map(|word| word.text.clone());
+            match (separator, list.open.last()) {
+                (Some(b'('), _) => self.functions.extend(words.take(1)),
+                // These words are a pattern.
+                (Some(b')'), Some(Block::Case)) => {}
+                _ => self.commands.push(words.collect()),
+            }
+
             self.end_command(&mut list);
             self.skip(1);
             match (separator, list.open.last()) {
@@ -147,6 +159,7 @@ impl Reader<'_> {
         let names_function = matches!(&command.words[..], [only] if only.text == b"function");
         if names_function {
             command.words.clear();
+            self.functions.push(word.text.clone());
         }
 
         if source.is_empty() {
