@@ -9,7 +9,7 @@ use althing_node::{Listeners, MemberAddress, Node, Settings};
 use pb::watch_client::WatchClient;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
@@ -409,13 +409,16 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
         settings.limits.shutdown_grace = Duration::from_millis(50);
         let address = peer.local_addr().expect("it is bound");
         let listeners = Listeners { client: bind(), peer };
-        tokio::task::spawn_blocking(move || {
+        // The runtime would wait for ever for a blocking task whose peer has not started.
+        let (started, server) = oneshot::channel();
+        std::thread::spawn(move || {
             let node = Node::start(settings.clone(), listeners).expect("the node starts");
-            Server { node, settings, peer: address, data }
-        })
+            let _ = started.send(Server { node, settings, peer: address, data });
+        });
+        server
     });
-    let server = a.await.expect("it starts");
-    let other = b.await.expect("it starts");
+    let started = within_timeout("both nodes", async { tokio::try_join!(a, b) }).await;
+    let (server, other) = started.expect("they start");
     assert!(!server.exists("a").await, "the read makes the node catch up");
     let mut stream = Stream::open_with(&server, |metadata| {
         metadata.insert("hasleader", "true".parse().expect("a value"));
