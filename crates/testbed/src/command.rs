@@ -1,6 +1,7 @@
 //! Keeps the variables of the caller away from the programs that a test starts.
 
 use std::ffi::OsStr;
+use std::path::Path;
 use std::process::Command;
 
 /// The variables that change the colour and the width of a program's output.
@@ -14,13 +15,7 @@ const APPEARANCE: [&str; 5] = ["CLICOLOR", "CLICOLOR_FORCE", "COLUMNS", "FORCE_C
 /// A shell would misread the path of the temporary folder. Tests write such paths into shell lines,
 /// which would then change other files.
 pub fn clean_command(program: impl AsRef<OsStr>) -> Command {
-    let temporary = std::env::temp_dir();
-    let is_plain = |character: char| character.is_alphanumeric() || "/._-+".contains(character);
-    assert!(
-        temporary.to_string_lossy().chars().all(is_plain),
-        "the tests need a temporary folder with only letters, digits and /._-+ in its path, not \
-         {temporary:?}; run them with TMPDIR=/tmp"
-    );
+    require_plain_path(&std::env::temp_dir());
 
     let mut command = Command::new(program);
     for name in APPEARANCE {
@@ -39,6 +34,15 @@ pub fn clean_command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
+fn require_plain_path(temporary: &Path) {
+    let is_plain = |character: char| character.is_alphanumeric() || "/._-+".contains(character);
+    assert!(
+        temporary.to_string_lossy().chars().all(is_plain),
+        "the tests need a temporary folder with only letters, digits and /._-+ in its path, not \
+         {temporary:?}; run them with TMPDIR=/tmp"
+    );
+}
+
 /// Removes the variables that cargo sets for this program. Some build scripts track them, so
 /// passing them on would cause needless rebuilds.
 pub fn without_package_variables(mut command: Command) -> Command {
@@ -49,4 +53,15 @@ pub fn without_package_variables(mut command: Command) -> Command {
         }
     }
     command
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic = "run them with TMPDIR=/tmp"]
+    fn a_temporary_folder_with_a_space_is_refused() {
+        require_plain_path(Path::new("/home/a b/tmp"));
+    }
 }
