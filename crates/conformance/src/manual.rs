@@ -1,5 +1,10 @@
 //! Compiles the Rust samples of the manual. `test_manual.py` checks that no page is missing.
 
+#![allow(
+    rustdoc::invalid_codeblock_attributes,
+    reason = "the samples in other languages have titles for the site"
+)]
+
 #[doc = include_str!("../../../README.md")]
 struct Readme;
 
