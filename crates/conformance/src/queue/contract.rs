@@ -272,7 +272,7 @@ pub(super) async fn delayed_messages_arrive_after_their_time(context: Context) {
 
 pub(super) async fn a_lease_renews_itself(context: Context) {
     let queue = context.queue().await;
-    let lease = context.short_lease();
+    let lease = context.renewed_lease();
     send(&queue, ["long"]).await;
     let consumer = start(queue.consumer().lease(lease)).await;
     let delivery = receive(&consumer).await;
@@ -409,7 +409,7 @@ pub(super) async fn a_consumer_outlives_the_deletion_of_its_group(context: Conte
 
 pub(super) async fn the_counts_add_up_after_a_purge(context: Context) {
     let queue = context.queue().await;
-    let consumer = start(queue.consumer().prefetch(1).lease(context.short_lease())).await;
+    let consumer = start(queue.consumer().prefetch(1).lease(context.renewed_lease())).await;
     let next = async |body| {
         send(&queue, [body]).await;
         receive(&consumer).await

@@ -116,7 +116,7 @@ pub(super) async fn a_job_is_submitted_again_only_with_the_same_inputs(context: 
 
 pub(super) async fn a_long_task_is_handed_back_on_a_stop_and_ends_on_a_cancel(context: Context) {
     let job = job::<()>(&context).await;
-    let lease = context.short_lease();
+    let lease = context.renewed_lease();
     submit(&job, Options::default().lease(lease), [1]).await;
     let (starts, mut started) = mpsc::unbounded_channel();
     let forever = move |task: Task<u64>| {

@@ -247,9 +247,15 @@ impl Context {
         self.connect().await.queue(self.name)
     }
 
-    /// Returns the shortest lease that is reliable on a busy server.
+    /// Returns the lease for a case that waits for its end.
     fn short_lease(&self) -> Duration {
         self.guarantees.lease.0.max(Duration::from_secs(2))
+    }
+
+    /// Returns the lease for a case that needs each renewal. A renewal must be answered within 45%
+    /// of the lease, and a busy server can stall for a second.
+    fn renewed_lease(&self) -> Duration {
+        self.guarantees.lease.0.max(Duration::from_secs(6))
     }
 
     fn supports(&self, feature: Feature) -> bool {

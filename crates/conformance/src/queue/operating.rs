@@ -137,7 +137,7 @@ pub(super) async fn a_cancelled_message_is_gone_and_frees_its_key(context: Conte
         does_not_apply("the engine refuses the feature");
     }
     let cancel = async |id: &str| queue.cancel(id).await.expect("answered");
-    let consumer = start(queue.consumer().prefetch(1).lease(context.short_lease())).await;
+    let consumer = start(queue.consumer().prefetch(1).lease(context.renewed_lease())).await;
     send(&queue, ["dead", "done"].map(named)).await;
     receive(&consumer).await.reject("bad").await.expect("the lease is held");
     receive(&consumer).await.done().await.expect("the lease is held");
