@@ -93,6 +93,8 @@ def test_cells_run_again_and_after_an_interrupt(kernel: Any, tmp_path: Path) -> 
         eventually((tmp_path / "started").exists)
         os.kill(manager.provisioner.pid, signal.SIGINT)
 
+    # Python drops an interrupt that arrives in a finalizer, such as that of the bar above.
+    assert not run("import gc; gc.collect()")
     in_thread(interrupt)
     endless = "lambda _: pathlib.Path('started').touch() or time.sleep(600)"
     assert "KeyboardInterrupt" in run(f"list(pool.map({endless}, range(99)))")
