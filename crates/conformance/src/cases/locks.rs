@@ -73,7 +73,9 @@ pub(super) async fn waiters_acquire_in_fifo_order(context: CaseContext) {
     let althing = context.connect().await;
     let name = context.name("lock");
     let resource = Resource::new(Kind::Lock, &name).expect("a name");
-    let guard = althing.lock(&name).acquire().await.expect("the lock is free");
+    // A waiter that loses its lease rejoins at the end, so the leases outlast a stall of the server.
+    let lease = TEST_TIMEOUT;
+    let guard = althing.lock(&name).acquire().lease(lease).await.expect("the lock is free");
     let served = Arc::new(Mutex::new(Vec::new()));
     let mut waiting = Vec::new();
     for number in 0..5 {
@@ -81,7 +83,8 @@ pub(super) async fn waiters_acquire_in_fifo_order(context: CaseContext) {
         let name = name.clone();
         let served = served.clone();
         waiting.push(tokio::spawn(async move {
-            let guard = client.lock(&name).acquire().await.expect("the waiter acquires");
+            let guard =
+                client.lock(&name).acquire().lease(lease).await.expect("the waiter acquires");
             served.lock().expect("no panic").push(number);
             guard.release().await.expect("the release succeeds");
         }));

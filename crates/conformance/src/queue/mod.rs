@@ -247,7 +247,7 @@ impl Context {
         self.connect().await.queue(self.name)
     }
 
-    /// Returns the lease for a case that waits for its end.
+    /// Returns the lease for a case in which a lease may end, so that it does not wait long.
     fn short_lease(&self) -> Duration {
         self.guarantees.lease.0.max(Duration::from_secs(2))
     }
