@@ -7,7 +7,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::stored::{Description, Text};
-use crate::template::Calls;
 
 /// Maximum number of programs, and of variables, that a job lists.
 const NAMES_MAX: usize = 100;
@@ -176,15 +175,6 @@ pub fn programs(description: &Description) -> Vec<String> {
         .collect()
 }
 
-/// Returns the programs that the command and its functions start.
-pub fn calls(description: &Description) -> Calls {
-    let mut calls = description.template().calls();
-    for body in function_bodies(description) {
-        calls.add_script(body);
-    }
-    calls
-}
-
 /// Returns a variable that a script reads, and that only GNU parallel sets.
 pub fn variable_of_parallel(description: &Description) -> Option<&'static str> {
     let texts = shell_code_of(description);
@@ -256,13 +246,14 @@ pub fn variables(description: &Description) -> Vec<String> {
 
 /// Returns the scripts of the command, and the bodies of its functions.
 fn shell_code_of(description: &Description) -> Vec<Vec<u8>> {
+    let functions =
+        description.environment.iter().filter(|(name, _)| name.starts_with("BASH_FUNC_"));
     let template = description.template();
-    template.scripts().chain(function_bodies(description)).map(<[u8]>::to_vec).collect()
-}
-
-fn function_bodies(description: &Description) -> impl Iterator<Item = &[u8]> {
-    let variables = description.environment.iter();
-    variables.filter(|(name, _)| name.starts_with("BASH_FUNC_")).map(|(_, body)| &body.0[..])
+    template
+        .scripts()
+        .map(<[u8]>::to_vec)
+        .chain(functions.map(|(_, body)| body.0.clone()))
+        .collect()
 }
 
 fn name_and_path_tokens(text: &[u8]) -> impl Iterator<Item = &[u8]> {

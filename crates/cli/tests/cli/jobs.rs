@@ -401,8 +401,7 @@ fn a_worker_that_cannot_run_a_job_says_why_and_fails_no_task() {
     };
     submit("direct", &["--", "align"]);
     submit("piped", &["--", "align {} | cat"]);
-    submit("silent", &["--", "nice align {} 2> /dev/null | cat"]);
-    submit("optional", &["--", "command -v align && align; echo align {}"]);
+    submit("silent", &["--", "nice align {} 2> /dev/null"]);
     submit("wrapped", &["--", "timeout 60 align {} | cat"]);
     submit("variable", &["--", "echo $OUT/{}"]);
     submit("extended", &["--", "OUT=$OUT:{}; echo $OUT"]);
@@ -414,12 +413,13 @@ fn a_worker_that_cannot_run_a_job_says_why_and_fails_no_task() {
     support::feed(&mut moved, b"");
     std::fs::remove_dir(site.path("gone")).expect("it is empty");
 
-    let mut bad = Background::of(site.command("work --machine bad", ""));
+    let mut bad = site.command("work --machine bad", "");
+    bad.env("LC_ALL", "C");
+    let mut bad = Background::of(bad);
     wait_until("the worker has left seven jobs", || {
         site.prints("jobs workers").matches("\tleft\t").count() == 7
     });
     assert_eq!(site.prints("jobs results carried --follow"), "results/1 set\nresults/2 set\n");
-    assert_eq!(site.prints("jobs results optional --follow"), "align 1\nalign 2\n");
     assert_eq!(site.prints("jobs results assigned --follow"), "1 1\n2 2\n");
     assert!(
         stderr(&site.feed("jobs results moved --follow", "")).contains("bad: there is no folder")

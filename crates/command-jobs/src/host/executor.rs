@@ -15,19 +15,18 @@ use althing_process::{Capture, Finished, blocking};
 use althing_text::{format_duration, printable};
 use rustix::io::Errno;
 use tokio::process::Command;
-use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
 use super::Host;
 use super::admission::{TaskLimits, TaskPermits};
 use super::feed::{BlockStream, write_feed};
-use crate::needs::{self, find_program};
+use crate::needs::find_program;
 use crate::protocol::{AttemptError, AttemptResult, Completion, HostCapacity, JobPlan, RunOrder};
 use crate::recording::{OutputRecording, RecordingError};
 use crate::resources::GPU_VARIABLE;
 use crate::sent::ChangeWatch;
 use crate::stored::{Output, rows};
-use crate::template::{DEFAULT_SHELL, Expanded, Template, Values};
+use crate::template::{Expanded, Template, Values};
 
 /// The number of last bytes of standard error that explain a failure.
 const STDERR_TAIL_BYTES: usize = 8 << 10;
@@ -54,8 +53,6 @@ pub(crate) struct Executor {
     warning: Option<String>,
     /// The programs that the submitter has, and this machine lacks.
     missing: Vec<String>,
-    /// Set once the shell has found each of them that the command calls.
-    has_programs: OnceCell<()>,
     /// The number of commands that found no program, or `u32::MAX` once one has.
     not_found: AtomicU32,
 }
@@ -139,7 +136,6 @@ impl Executor {
                 .map(|(name, value)| (name.clone(), OsStr::from_bytes(&value.0).into()))
                 .collect(),
             missing,
-            has_programs: OnceCell::new(),
             folder,
             copy,
             warning,
@@ -165,32 +161,12 @@ impl Executor {
         placement: CommandContext<'_>,
         stop: impl Future<Output = ()>,
     ) -> AttemptResult {
-        self.has_programs.get_or_try_init(|| self.require_programs(placement.folder)).await?;
-
         let slot = self.host.tasks.occupy_slot(self.plan.id, order.index + 1);
         let command = self.build_command(order, &placement, slot.index as u32 + 1);
         let verdict =
             self.run_command(command.map_err(AttemptError::OfTask)?, placement, stop).await;
         self.require_sent_unchanged().await?;
         verdict
-    }
-
-    /// Fails if the command calls a program that this machine lacks. Afterwards, a pipeline would
-    /// hide that. The shell is asked, because it may have a function or a builtin of that name.
-    async fn require_programs(&self, folder: Option<&Path>) -> Result<(), AttemptError> {
-        let description = &self.plan.description;
-        let calls = needs::calls(description);
-        for name in self.missing.iter().filter(|name| calls.requires(name.as_bytes())) {
-            let mut lookup = Command::new(description.shell.as_deref().unwrap_or(DEFAULT_SHELL));
-            lookup.args(["-c", "command -v -- \"$1\"", "lookup", name]);
-            lookup.envs(self.environment.iter().cloned()).stdin(Stdio::null()).kill_on_drop(true);
-            lookup.current_dir(folder.or(self.folder.as_deref()).unwrap_or_else(|| Path::new(".")));
-
-            if !lookup.output().await.is_ok_and(|output| output.status.success()) {
-                return Err(lack_of(name));
-            }
-        }
-        Ok(())
     }
 
     /// After a change, a task may have read wrong files, or written a result that would be lost.
@@ -372,11 +348,21 @@ impl Executor {
             return Err(AttemptError::Stopped);
         }
 
-        // An unknown wrapper, such as `strace`, shows the lack only by its exit code.
-        if let Some(name) = self.missing.first()
-            && status.code() == Some(EXIT_CODE_NOT_FOUND)
+        // In a pipeline, only the message of a shell or a wrapper shows that a program is missing.
+        let errors = String::from_utf8_lossy(&finished.stderr);
+        let is_named = |name: &&String| {
+            let lines = errors
+                .lines()
+                .filter(|line| line.contains("not found") || line.contains("No such file"));
+            lines.flat_map(|line| line.split([' ', ':', '\'', '‘', '’'])).any(|word| word == *name)
+        };
+        let named = self.missing.iter().find(is_named);
+        if let Some(name) = named
+            .or_else(|| self.missing.first().filter(|_| status.code() == Some(EXIT_CODE_NOT_FOUND)))
         {
-            return Err(lack_of(name));
+            return Err(AttemptError::OfMachine(format!(
+                "cannot run `{name}`: there is no such program"
+            )));
         }
 
         if self.count_not_found(status.code()) {
@@ -397,11 +383,4 @@ impl Executor {
         code == Some(EXIT_CODE_NOT_FOUND)
             && before.is_ok_and(|count| (PROGRAM_NOT_FOUND_MAX..u32::MAX).contains(&count))
     }
-}
-
-fn lack_of(program: &str) -> AttemptError {
-    AttemptError::OfMachine(format!(
-        "cannot run `{program}`: there is no such program; put it into the worker's PATH, as with \
-         --setup or --env PATH, or write its whole path"
-    ))
 }

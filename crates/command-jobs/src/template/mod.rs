@@ -4,7 +4,6 @@
 //! does. Where a shell would parse the result again, only inputs that mean nothing to it pass.
 
 mod ambiguity;
-mod calls;
 mod label;
 mod piece;
 mod place;
@@ -21,7 +20,6 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
 pub use self::ambiguity::{Doubt, find_doubt, to_script};
-pub use self::calls::Calls;
 pub use self::label::Label;
 use self::piece::{Column, Piece, parse_word};
 use self::place::{AllowedValues, PLACEHOLDER, Quoting, Refusal, Role};
@@ -157,17 +155,6 @@ impl Template {
             [Piece::Text(program)] => Some(program),
             _ => None,
         }
-    }
-
-    /// Returns the programs that the command starts, except those that an input chooses.
-    pub fn calls(&self) -> Calls {
-        let text_of = |word: &Word| match word {
-            Word::Ordinary(pieces, _) => with_holes(pieces),
-            Word::Script(word) => word.script.text.clone(),
-        };
-        let mut calls = Calls::default();
-        calls.add_command(&Vec::from_iter(self.words.iter().map(text_of)));
-        calls
     }
 
     /// Returns the values that stand in the place of a program, without quotes.

@@ -28,10 +28,6 @@ pub(super) struct Script {
     pub(super) places: BTreeMap<usize, InsertionPoint>,
     /// Whether it expands `$1`, `$@` or `$*`.
     pub(super) reads_arguments: bool,
-    /// The words of each command, from its program on.
-    pub(super) commands: Vec<Vec<Vec<u8>>>,
-    /// The names of the functions that it defines.
-    pub(super) functions: Vec<Vec<u8>>,
 }
 
 impl Script {
@@ -42,8 +38,8 @@ impl Script {
         if reader.is_unclear {
             reader.restrict_values(0..text.len(), AllowedValues::Nothing(Refusal::Unclear));
         }
-        let Reader { places, reads_arguments, commands, functions, .. } = reader;
-        Self { text, places, reads_arguments, commands, functions }
+        let Reader { places, reads_arguments, .. } = reader;
+        Self { text, places, reads_arguments }
     }
 }
 
@@ -109,14 +105,6 @@ impl Reader<'_> {
                 }
             };
 
-            let words = list.command.words.iter().map(|word| word.text.clone());
-            match (separator, list.open.last()) {
-                (Some(b'('), _) => self.functions.extend(words.take(1)),
-                // These words are a pattern.
-                (Some(b')'), Some(Block::Case)) => {}
-                _ => self.commands.push(words.collect()),
-            }
-
             self.end_command(&mut list);
             self.skip(1);
             match (separator, list.open.last()) {
@@ -159,7 +147,6 @@ impl Reader<'_> {
         let names_function = matches!(&command.words[..], [only] if only.text == b"function");
         if names_function {
             command.words.clear();
-            self.functions.push(word.text.clone());
         }
 
         if source.is_empty() {

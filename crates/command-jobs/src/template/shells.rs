@@ -3,10 +3,10 @@
 use super::place::{AllowedValues, PLACEHOLDER};
 
 /// The shells whose `-c` takes a POSIX script.
-pub(super) const SHELLS: &str = "sh ash dash bash rbash ksh mksh oksh yash zsh";
+const SHELLS: &str = "sh ash dash bash rbash ksh mksh oksh yash zsh";
 
 /// Programs that run the rest of their arguments as a command.
-pub(super) const WRAPPER_PROGRAMS: &str = "\
+const WRAPPER_PROGRAMS: &str = "\
     chroot chrt conda doas docker env find flock ionice kubectl nice nohup podman setsid srun \
     sshpass stdbuf sudo taskset time timeout xargs";
 

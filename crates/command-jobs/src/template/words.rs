@@ -20,8 +20,6 @@ pub(super) struct Reader<'a> {
     /// Whether something is not closed, or is read differently by different shells.
     pub(super) is_unclear: bool,
     pub(super) reads_arguments: bool,
-    pub(super) commands: Vec<Vec<Vec<u8>>>,
-    pub(super) functions: Vec<Vec<u8>>,
     /// The commands that quote their arguments for a shell.
     pub(super) escaped: Vec<Range<usize>>,
     /// The names of the associative arrays, whose subscripts are data.
@@ -49,8 +47,6 @@ impl<'a> Reader<'a> {
             is_minimal,
             is_unclear: false,
             reads_arguments: false,
-            commands: Vec::new(),
-            functions: Vec::new(),
             escaped: Vec::new(),
             maps: Vec::new(),
             depth: 0,
