@@ -1,8 +1,10 @@
 """Compares Althing's executor with Dask, Ray and loky, in turn.
 
-    pip install 'dask[distributed]' ray loky numpy '.[pickle]'
-    python3 bench/executor.py
+    pip install 'dask[distributed]' loky numpy '.[pickle]'
+    python3.14 -m venv ray && ray/bin/pip install ray numpy
+    RAY_PYTHON=ray/bin/python python3 bench/executor.py
 
+Ray has no build for Python 3.15, so it runs in the interpreter that `RAY_PYTHON` names.
 Each has two warm worker processes on this machine. Althing's job is in an SQLite file.
 Ray asks the metadata services of clouds, so all run in a network namespace, which needs root.
 """
@@ -117,7 +119,8 @@ def main() -> None:
     # Each measurement has its own process, because the clients keep global state.
     rounds: dict[str, list[list[float]]] = {name: [] for name in options.tools}
     for name in options.tools * options.rounds:
-        printed = subprocess.check_output([sys.executable, __file__, "--only", name], text=True)
+        python = os.environ["RAY_PYTHON"] if name == "Ray" else sys.executable
+        printed = subprocess.check_output([python, __file__, "--only", name], text=True)
         rounds[name].append([float(it) for it in printed.split()[-2:]])
     print("| Tool | Small calls a second | 100 calls on one array |\n|---|---:|---:|")
     for name, figures in rounds.items():

@@ -50,7 +50,7 @@ def main() -> None:
             {"Step": f"snapshot of {options.keys:,} keys", "Time": "", "Memory": f"{size} MiB"}
         )
         sides = [
-            ("Althing", [althing, "import", source, "--data", data], [althing, "etcd"]),
+            ("Althing", [althing, "server", "import", source, "--data", data], [althing, "etcd"]),
             ("etcd", [etcdutl, "snapshot", "restore", source, "--data-dir", data], [etcd]),
         ]
         for name, restore, program in sides * options.rounds:
@@ -77,7 +77,7 @@ def run(command: list[str | Path]) -> tuple[float, float]:
 
 def follow(althing: Path, port: int, file: Path) -> tuple[float, float]:
     """Returns the seconds from Ctrl-C until an import has compared and written its file."""
-    command = [althing, "import", f"etcd://127.0.0.1:{port}", "--follow", file]
+    command = [althing, "server", "import", f"etcd://127.0.0.1:{port}", "--follow", file]
     process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
     assert process.stderr
     assert process.stderr.readline().startswith(b"following")

@@ -32,7 +32,7 @@ from althing.tasks import Tasks
 SINGLE_TASKS, SINGLE_INTERVAL = 200, 0.04
 GIVE_UP_SECONDS = 300
 WORKERS = {
-    "Althing": ["althing.worker tasks --processes 2"],
+    "Althing": ["althing.worker tasks --slots 2"],
     "Celery": ["celery -A tasks:app worker -c 2 --prefetch-multiplier 100 --without-mingle"],
     "Dramatiq": ["dramatiq tasks --processes 2"],
     "RQ": ["rq.cli worker --quiet --worker-class rq.SimpleWorker"] * 2,

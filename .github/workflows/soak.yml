@@ -24,7 +24,6 @@ jobs:
           - test --soak --part 6/8
           - test --soak --part 7/8
           - test --soak --part 8/8
-          - compat
           - features
           - platforms
     runs-on: ubuntu-latest
@@ -36,7 +35,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The upgrade tests and `compat` build released commits.
+          # The soak builds the last release, and reads its manual.
           fetch-depth: 0
       - uses: ./.github/actions/debian-tools
       - run: cargo xtask ${{ matrix.task }}

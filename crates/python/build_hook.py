@@ -45,7 +45,7 @@ class Cargo(BuildHookInterface):  # type: ignore[type-arg]
         if notices := os.environ.get("ALTHING_WHEEL_NOTICES"):
             build_data["extra_metadata"][notices] = Path(notices).name
         platform = os.environ.get("ALTHING_WHEEL_PLATFORM", _platform())
-        build_data["tag"] = f"cp314-abi3-{platform.replace('-', '_').replace('.', '_')}"
+        build_data["tag"] = f"cp315-abi3-{platform.replace('-', '_').replace('.', '_')}"
         build_data["pure_python"] = False
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:

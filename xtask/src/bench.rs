@@ -8,7 +8,7 @@ use althing_testbed::need;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::command::{cargo, succeeds, target_dir, text_of};
-use crate::install::Installer;
+use crate::install::{Installer, from_pypi_with};
 use crate::python;
 
 const PAGE: &str = "docs/benchmarks/library.md";
@@ -37,7 +37,7 @@ const TABLES: [(&str, &str); 11] = [
 
 const NEEDS: [&str; 9] =
     ["aria2", "curl", "etcd-3.7", "nginx", "nodejs", "parallel", "postgres", "redis", "sshd"];
-const RIVALS: [&str; 9] = [
+const RIVALS: [&str; 8] = [
     "celery==5.7.0",
     // Dask refuses 3.1.3.
     "cloudpickle==3.1.2",
@@ -45,10 +45,12 @@ const RIVALS: [&str; 9] = [
     "dramatiq==2.2.1",
     "loky==3.7.0",
     "numpy==2.6.0",
-    "ray==2.61.0",
     "redis==8.2.1",
     "rq==3.1.0",
 ];
+/// Ray has no build for Python 3.15, so it gets this one.
+const RAY_PYTHON: &str = "python3.14";
+const RAY: [&str; 2] = ["numpy==2.6.0", "ray==2.61.0"];
 
 /// Without `arguments`, rewrites both pages. Otherwise passes them to `althing-bench server`.
 pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<bool> {
@@ -116,10 +118,15 @@ fn install(root: &Path) -> Result<PathBuf> {
     for name in NEEDS {
         installer.provide(need(name)).map_err(anyhow::Error::msg)?;
     }
+    from_pypi_with(RAY_PYTHON, &ray_environment(root), &RAY)?;
     let environment = python::install(root, "bench", &RIVALS)?;
     let mut pip = python::tool(root, &environment, "pip");
     ensure!(succeeds(pip.args(["install", "--force-reinstall", "--no-deps", "."]))?, "pip failed");
     Ok(environment)
+}
+
+fn ray_environment(root: &Path) -> PathBuf {
+    target_dir(root).join("python/ray")
 }
 
 fn measure(root: &Path, environment: &Path, line: &str) -> Result<String> {
@@ -134,6 +141,7 @@ fn measure(root: &Path, environment: &Path, line: &str) -> Result<String> {
     let first = [environment.join("bin"), folder_of("postgres")?, folder_of("nginx")?];
     let path = std::env::join_paths(first.into_iter().chain(std::env::split_paths(&inherited)))?;
 
+    command.env("RAY_PYTHON", ray_environment(root).join("bin/python"));
     let output = command.args(words).env("PATH", path).stderr(Stdio::inherit()).output()?;
     ensure!(output.status.success(), "`{line}` failed");
     Ok(String::from_utf8(output.stdout)?)

@@ -7,7 +7,6 @@
 mod bench;
 mod check;
 mod command;
-mod compat;
 mod console;
 mod cost;
 mod dist;
@@ -43,7 +42,6 @@ usage: cargo xtask <task>
                                  --soak     all tests, also long ones and other versions of engines
                                  --part K/N only the Kth of N parts
                                  --python   only the tests of the Python package
-  compat                         compare crates, Python package and flags with the last release
   features                       lint the smaller builds of the command and the library
   mutants                        plant every bug of the catalogue; each must be found
   bench [ARGS]                   run the benchmarks of the manual, and write their pages
@@ -71,7 +69,6 @@ fn main() -> ExitCode {
             Ok(options) => test::run(&root(), &options),
             Err(message) => return usage_error(&message),
         },
-        Some("compat") if arguments.len() == 1 => compat::run(&root()),
         Some("features") if arguments.len() == 1 => features::lint_each(&root()),
         Some("mutants") if arguments.len() == 1 => mutants::run(&root()),
         Some("bench") => bench::run(&root(), &arguments[1..]),

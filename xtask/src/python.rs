@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::command::{may_skip, nice, succeeds, target_dir, without_package_variables};
-use crate::install::{from_pypi, from_pypi_with};
+use crate::install::from_pypi;
 use crate::notices;
 
 /// The packages that check, build and test the wheel.
@@ -36,6 +36,8 @@ const TOOLS: [&str; 32] = [
     "pymysql==1.2.4",
     "pytest==9.2.0",
     "pytest-timeout==2.4.0",
+    // This is uWSGI as a module. Its program needs a library that not every build of Python has.
+    "pyuwsgi==2.0.31",
     "redis==8.2.1",
     RUFF,
     "scikit-learn==1.10.0",
@@ -43,14 +45,9 @@ const TOOLS: [&str; 32] = [
     "sqlalchemy==2.1.11",
     "tqdm==4.70.2",
     "types-pexpect==4.9.0.20261226",
-    "uwsgi==2.0.31",
     "watchfiles==1.3.0",
 ];
-const NEWEST_PYTHON: &str = "python3.15";
-/// This tool links against a library that early builds of a Python lack. Its tests have its name,
-/// and every ordinary run has them.
-pub(crate) const NEEDS_LIBPYTHON: &str = "uwsgi";
-pub(crate) const RUFF: &str = "ruff==0.17.8";
+pub(crate) const RUFF: &str = "ruff==0.17.9";
 const HATCHLING: &str = "hatchling==1.33.0";
 /// Compressing two debug programs takes longer than linking them, and hatchling has no option.
 const HATCHLING_WITHOUT_COMPRESSION: &str = "import sys, zlib, hatchling.cli; \
@@ -97,14 +94,6 @@ pub(crate) fn release(root: &Path) -> Result<bool> {
 /// Installs the tools that check, build and test the package, unless they are there.
 pub(crate) fn install_tools(root: &Path) -> Result<PathBuf> {
     install(root, "tools", &TOOLS)
-}
-
-/// Like [`install_tools`], on the newest Python and without [`NEEDS_LIBPYTHON`].
-pub(crate) fn install_tools_on_newest_python(root: &Path) -> Result<PathBuf> {
-    let folder = target_dir(root).join("python").join(NEWEST_PYTHON);
-    let tools = TOOLS.into_iter().filter(|tool| !tool.starts_with(NEEDS_LIBPYTHON));
-    from_pypi_with(NEWEST_PYTHON, &folder, &Vec::from_iter(tools))?;
-    Ok(folder)
 }
 
 /// Installs Zig and `cargo-zigbuild`, unless they are there.

@@ -7,7 +7,6 @@ use althing_testbed::clean_command;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::command::{cargo, may_skip, run_quietly, succeeds, target_dir};
-use crate::compat::help::Help;
 use crate::python::{self, RUFF};
 use crate::{features, lab};
 
@@ -68,7 +67,7 @@ fn commands_page(root: &Path) -> Result<String> {
 
         // The help of `server etcd` has no subcommands, and a form of its own.
         if !line.ends_with(" etcd") {
-            let subcommands = Help::parse(&help)?.subcommands.into_iter();
+            let subcommands = subcommands(&help).into_iter();
             pending.extend(subcommands.rev().map(|name| format!("{line} {name}")));
         }
 
@@ -97,4 +96,20 @@ fn remove(folder: &Path) -> Result<()> {
         return Ok(());
     }
     fs::remove_dir_all(folder).with_context(|| format!("cannot remove {}", folder.display()))
+}
+
+/// Returns the subcommands that a help lists. They precede its options.
+fn subcommands(help: &str) -> Vec<String> {
+    let after_usage =
+        help.split("\n\n").skip_while(|section| !section.starts_with("Usage: ")).skip(1);
+    let sections = after_usage.take_while(|section| !section.contains("--help  "));
+    let entries = sections.flat_map(str::lines).filter_map(|line| line.strip_prefix("  "));
+    let entries =
+        entries.filter(|entry| entry.starts_with(|letter: char| letter.is_ascii_lowercase()));
+    let names = entries.flat_map(|entry| entry.split("  ").take(1)).flat_map(|it| it.split(", "));
+    names
+        .filter_map(|name| name.split(' ').next())
+        .filter(|name| *name != "help")
+        .map(String::from)
+        .collect()
 }

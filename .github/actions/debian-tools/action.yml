@@ -11,10 +11,6 @@ runs:
     - uses: actions/setup-node@v5
       with:
         node-version: 26
-    # The soak runs on the newest Python. The last one is `python3`.
-    - uses: actions/setup-python@v6
-      with:
-        python-version: "3.15"
     - uses: actions/setup-python@v6
       with:
         python-version-file: .python-version

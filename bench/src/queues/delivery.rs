@@ -1,9 +1,11 @@
 //! The time from the start of a send to the handler of an idle consumer on another connection.
 
+use std::future::ready;
 use std::time::{Duration, Instant};
 
+use althing::work::{Failure, Worker};
 use althing_conformance::{Deployment, connect, servers};
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
 use comfy_table::Table;
 use tokio::sync::mpsc;
@@ -86,7 +88,6 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 }
 
 /// Returns the milliseconds of each message, and of a bare write before each.
-#[expect(deprecated, reason = "the recorded figures are those of this call")]
 pub(super) async fn measure(
     url: &str,
     queue: &str,
@@ -114,8 +115,9 @@ pub(super) async fn measure(
         }
         Ok([ours, bare].map(|it| it.into_iter().skip(WARM_UP).collect()))
     };
+    let handler = move |_| ready(arrived.try_send(Instant::now()).map_err(Failure::retry));
     tokio::select! {
-        ended = consumer.run(1, async |_| arrived.send(Instant::now()).await) => match ended? {},
+        ended = Worker::new(1).consume(consumer).run(handler) => bail!("it has ended: {ended:?}"),
         samples = sample => samples,
     }
 }

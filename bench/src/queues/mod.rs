@@ -16,17 +16,18 @@ mod sqlite;
 pub(crate) mod topic;
 mod typed;
 
-use std::cell::{Cell, OnceCell};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use althing::Queue;
+use althing::work::Worker;
 use althing_conformance::{Deployment, TEST_TIMEOUT, connect, servers};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum};
 use comfy_table::Table;
 use futures_util::future::LocalBoxFuture;
 use serde_json::{Value, json};
-use tokio::sync::Notify;
 
 use crate::{Output, warn_if_unoptimized};
 
@@ -72,7 +73,6 @@ enum Engine {
     Etcd,
     Rabbitmq,
     Nats,
-    #[value(alias = "kafka-mock")]
     Kafka,
 }
 
@@ -204,26 +204,22 @@ async fn library(queue: &Queue, plan: &Plan) -> Result<[f64; 2]> {
 }
 
 /// Consumes until every outcome is stored. Returns when the first message came.
-#[expect(deprecated, reason = "the recorded figures are those of this call")]
 async fn consume(queue: &Queue, plan: &Plan) -> Result<Instant> {
     let consumer = queue.consumer().prefetch(plan.batch).start().await?;
-    let count = Cell::new(0);
-    let first = OnceCell::new();
-    let finished = Notify::new();
-    let handler = async |_: &_| {
-        first.get_or_init(Instant::now);
-        count.set(count.get() + 1);
-        if count.get() == plan.count {
-            finished.notify_one();
+    let worker = Worker::new(1);
+    let first = Arc::new(OnceLock::new());
+    let handler = {
+        let (worker, first, left) = (worker.clone(), first.clone(), AtomicUsize::new(plan.count));
+        move |_| {
+            first.get_or_init(Instant::now);
+            if left.fetch_sub(1, Ordering::Relaxed) == 1 {
+                worker.stop();
+            }
+            async { Ok(()) }
         }
-        anyhow::Ok(())
     };
-    tokio::select! {
-        ended = consumer.run(1, handler) => match ended? {},
-        () = finished.notified() => {}
-    }
-    consumer.close().await;
-    first.into_inner().context("no message")
+    worker.consume(consumer).run(handler).await?;
+    first.get().copied().context("no message")
 }
 
 /// Some brokers update their counts every few seconds.

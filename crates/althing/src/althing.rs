@@ -67,12 +67,6 @@ impl Althing {
         Self::with_engine(althing_engines::private_memory())
     }
 
-    /// Former name of [`Self::connect_with`].
-    #[deprecated(since = "0.2.0", note = "use `connect_with`")]
-    pub async fn open(url: EngineUrl) -> Result<Self, Error> {
-        Self::connect_with(url).await
-    }
-
     /// Creates a connection to a custom engine.
     ///
     /// # Panics
@@ -314,12 +308,6 @@ impl Althing {
         self.client.engine().count_members().await
     }
 
-    /// Former name of [`Self::list_resources`].
-    #[deprecated(since = "0.2.0", note = "use `list_resources`")]
-    pub async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        self.list_resources().await
-    }
-
     /// Lists the holders and waiters of one resource, in queue order.
     ///
     /// # Errors
@@ -327,12 +315,6 @@ impl Althing {
     #[compile_once]
     pub async fn list_members(&self, kind: Kind, name: &str) -> Result<Vec<Member>, Error> {
         self.client.list_members(kind, name).await
-    }
-
-    /// Former name of [`Self::list_members`].
-    #[deprecated(since = "0.2.0", note = "use `list_members`")]
-    pub async fn places(&self, kind: Kind, name: &str) -> Result<Vec<Member>, Error> {
-        self.list_members(kind, name).await
     }
 
     /// Releases everything held through this connection and waits up to 5 seconds for the engine to

@@ -47,14 +47,8 @@ pub use althing_client::{
     Acquire, Arrive, AsClient, Barrier, Client, Election, Group, Guard, Lock, Loss, Observer,
     RwLock, Semaphore, Watch,
 };
-#[expect(deprecated, reason = "the former name stays available")]
-pub use engine::Place;
 pub use engine::{Kind, Member, Page, Resource, Token};
 #[cfg(feature = "gossip")]
 pub use gossip::Gossip;
 pub use kv::{Kv, KvWatch};
 pub use queue::Queue;
-
-// Former paths. A re-export cannot be deprecated, and a type alias would break `use Change::Set`.
-#[doc(hidden)]
-pub use kv::{Change, Entry, Write};

@@ -48,11 +48,3 @@ pub use althing_tasks::services::{
     Census, SentStarts, TRACE_HEADERS, Targets, entry_without_secrets, shown_body,
     strip_address_prefix, without_secrets,
 };
-
-// A type alias would break `use Work::*`.
-#[doc(hidden)]
-#[deprecated(since = "0.2.0", note = "use `Workflow`")]
-pub use althing_tasks::services::Workflow as Work;
-
-#[expect(deprecated, reason = "the former names stay available")]
-pub use althing_tasks::services::Trouble;

@@ -67,11 +67,3 @@ pub use althing_transaction::transaction::{Sqlite, SqliteConnection};
 // Only Python needs these.
 #[doc(hidden)]
 pub use althing_transaction::transaction::{Answer, Passage, Question};
-
-// A type alias would break `use DoubtKind::*`.
-#[doc(hidden)]
-#[deprecated(since = "0.2.0", note = "use `InDoubtReason`")]
-pub use althing_transaction::transaction::InDoubtReason as DoubtKind;
-
-#[expect(deprecated, reason = "the former names stay available")]
-pub use althing_transaction::transaction::{Doubt, Findings, On, Opening, Refusal};

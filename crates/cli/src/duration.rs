@@ -3,26 +3,14 @@
 use std::time::Duration;
 
 pub(crate) use althing_text::format_duration as show;
-
-use crate::input;
+use althing_text::quantities::{has_no_unit, parse_duration};
 
 /// The error for a duration of zero.
 const TOO_SHORT_ERROR: &str = "the time must be at least 1ms";
 
-/// Reads numbers with units, such as `1.5s`, `1h30m` or `7 days`. A bare number is seconds.
+/// Reads a duration that is not zero.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    if input::trim(text).strip_suffix('M').is_some_and(has_no_unit) {
-        return Err("`M` can mean minutes or months; write `m` or `months`".to_owned());
-    }
-    let normal = input::normalize(text) + if has_no_unit(text) { "s" } else { "" };
-    let duration = humantime::parse_duration(&normal).map_err(|_| invalid_duration(text))?;
-    match u64::try_from(duration.as_millis()) {
-        Ok(0) => Err(TOO_SHORT_ERROR.to_owned()),
-        Ok(milliseconds) if !input::has_split_number(text) => {
-            Ok(Duration::from_millis(milliseconds))
-        }
-        _ => Err(invalid_duration(text)),
-    }
+    Some(parse_duration(text)?).filter(|it| !it.is_zero()).ok_or_else(|| TOO_SHORT_ERROR.to_owned())
 }
 
 /// Reads a setting whose bare number means milliseconds in etcd.
@@ -51,14 +39,6 @@ pub(crate) fn parse_wait(text: &str) -> Result<Duration, String> {
         TOO_SHORT_ERROR => format!("{error}; use --no-wait to try only once"),
         _ => error,
     })
-}
-
-fn has_no_unit(text: &str) -> bool {
-    !text.contains(char::is_alphabetic)
-}
-
-fn invalid_duration(text: &str) -> String {
-    format!("`{text}` is not a duration; write for example 150ms, 5s or 2m")
 }
 
 #[cfg(test)]

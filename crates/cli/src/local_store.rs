@@ -26,10 +26,7 @@ pub(crate) struct LocalStore {
 
 impl LocalStore {
     pub(crate) fn find() -> Result<Self, Failure> {
-        let exported = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
-        let state = exported
-            .filter(|folder| folder.is_absolute())
-            .or_else(|| Some(std::env::home_dir()?.join(".local/state")))
+        let state = althing_os::files::xdg_folder("XDG_STATE_HOME", ".local/state")
             .ok_or_else(|| Failure::usage("there is no home folder for the jobs").hint(HINT))?;
         let usual = state.join("althing");
 

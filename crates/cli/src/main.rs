@@ -105,12 +105,11 @@ fn finish(outcome: Result<Outcome, Failure>, format: Format, store: Option<&str>
 fn run(arguments: Arguments) -> Result<Outcome, Failure> {
     let global = &arguments.global;
     match arguments.command {
-        Command::Server(command) | Command::BareServer(command) => run_server(global, command),
+        Command::Server(command) => run_server(global, command),
+        Command::Serve(_) | Command::Etcd(_) => unreachable!("the parser puts them under `server`"),
         Command::Engine(command) => commands::engines::run(global, &command),
         Command::Kv(command) => block_on(kv::run(global, command)),
-        Command::Watch(arguments) => block_on(kv::watch::run(global, arguments)),
         Command::Lock(arguments) => block_on(lock::run(global, arguments)),
-        Command::Locks(arguments) => block_on(locks::run(global, arguments)),
         Command::LockVerb(verb) => block_on(locks::run_verb(global, verb)),
         Command::Elect(arguments) => block_on(elect::run(global, arguments)),
         Command::Queue(command) => block_on_all_cores(queue::run(global, command)),
@@ -171,12 +170,7 @@ fn write_man_pages(folder: &Path) -> Result<Outcome, Failure> {
         Failure::new(Kind::Other, format!("cannot write to {}", folder.display())).cause(error)
     };
     std::fs::create_dir_all(folder).map_err(write_error)?;
-
-    // Hidden spellings keep their pages. The second pass writes `althing.1` without them.
-    let with_hidden = root_command().mut_subcommands(|command| command.hide(false));
-    for grammar in [with_hidden, root_command()] {
-        clap_mangen::generate_to(grammar, folder).map_err(write_error)?;
-    }
+    clap_mangen::generate_to(root_command(), folder).map_err(write_error)?;
     Ok(Outcome::Done)
 }
 

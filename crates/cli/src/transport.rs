@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use althing::resolver::Store;
 use althing::{EngineUrl, Host};
 use althing_etcd_client::{Connector, Tls, User};
-use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::failure::Failure;
@@ -33,13 +33,8 @@ impl Transport {
         let files = files.collect();
         let identity = match (certificate, key) {
             (Some(certificate), Some(key)) => {
-                let certificate = read_pem_file(&certificate, "--cert")?;
-                let key = read_pem_file(&key, "--key")?;
-                require_pem(PrivateKeyDer::from_pem_slice(&key).is_ok(), "--key", "private key")
-                    .map_err(|failure| {
-                        failure.cause(private_key_problem(&String::from_utf8_lossy(&key)))
-                    })?;
-                require_pem(is_certificate(&certificate), "--cert", "certificate")?;
+                let certificate = read_pem_file::<CertificateDer<'_>>(&certificate, "--cert")?;
+                let key = read_pem_file::<PrivateKeyDer<'_>>(&key, "--key")?;
                 Some((certificate, key))
             }
             (None, None) => None,
@@ -49,8 +44,8 @@ impl Transport {
                     .cause("a client certificate needs both --cert and --key"));
             }
         };
-        let ca = authorities.map(|path| read_pem_file(&path, "--cacert")).transpose()?;
-        require_pem(ca.as_deref().is_none_or(is_certificate), "--cacert", "certificate")?;
+        let ca = authorities.map(|path| read_pem_file::<CertificateDer<'_>>(&path, "--cacert"));
+        let ca = ca.transpose()?;
         let (name, password) = store.login();
         let password = password.unwrap_or_default().to_owned().into();
         let user = name.map(|name| User { name: name.to_owned(), password });
@@ -73,31 +68,14 @@ impl Transport {
     }
 }
 
-/// Explains why a private key cannot be parsed. The parser's error is not shown, because it may
-/// quote the key.
-pub(crate) fn private_key_problem(pem: &str) -> &'static str {
-    if pem.contains("ENCRYPTED") {
-        "the key is encrypted; decrypt it with `openssl pkey`"
-    } else if pem.contains("PRIVATE KEY") && pem.trim().lines().count() == 1 {
-        "the key is on one line; restore its line ends"
-    } else {
-        "the key is missing, damaged or of an unsupported type; check it with `openssl pkey`"
-    }
-}
-
-fn read_pem_file(path: &Path, flag: &str) -> Result<Vec<u8>, Failure> {
-    input::read_pem(path).map(String::into_bytes).map_err(|error| {
+/// Reads a file that must have a section of type `T`.
+fn read_pem_file<T: PemObject>(path: &Path, flag: &str) -> Result<Vec<u8>, Failure> {
+    let file = input::read_pem(path).map(String::into_bytes).map_err(|error| {
         Failure::usage(format!("cannot read {} of {flag}", path.display())).cause(error)
-    })
-}
-
-fn is_certificate(pem: &[u8]) -> bool {
-    CertificateDer::pem_slice_iter(pem).next().is_some_and(|first| first.is_ok())
-}
-
-fn require_pem(is_valid: bool, flag: &str, expected: &str) -> Result<(), Failure> {
-    if is_valid {
-        return Ok(());
-    }
-    Err(Failure::usage(format!("the file of {flag} holds no {expected} in PEM")))
+    })?;
+    althing_text::pem::sections::<T>(&file).map_err(|error| {
+        let expected = if flag == "--key" { "private key" } else { "certificate" };
+        Failure::usage(format!("the file of {flag} holds no {expected} in PEM")).cause(error)
+    })?;
+    Ok(file)
 }

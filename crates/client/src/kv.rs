@@ -272,12 +272,6 @@ impl KvWatch {
             Some((item, this))
         }))
     }
-
-    /// Former name of [`Self::changed`].
-    #[deprecated(since = "0.2.0", note = "use `changed`")]
-    pub async fn next(&mut self) -> Result<Vec<Change>, Error> {
-        self.changed().await
-    }
 }
 
 fn diff(before: &[Entry], now: &[Entry]) -> Vec<Change> {

@@ -77,12 +77,6 @@ impl Term {
     pub fn ends_at(&self) -> Duration {
         self.sent + self.ttl
     }
-
-    /// Returns when to kill work that is asked to stop at `now`: after the grace period, but no
-    /// later than [`Term::kill_at`] and no earlier than `now`.
-    pub fn kill_at_after(&self, now: Duration) -> Duration {
-        (now + grace(self.ttl)).min(self.kill_at).max(now)
-    }
 }
 
 fn grace(ttl: Duration) -> Duration {
@@ -127,17 +121,6 @@ mod tests {
         // The server may have changed the TTL.
         term.confirm(seconds(104), seconds(20));
         assert_eq!((term.ends_at(), term.ttl()), (seconds(124), seconds(20)));
-    }
-
-    #[test]
-    fn the_grace_ends_with_the_lease() {
-        let term = Term::new(seconds(100), seconds(10));
-        // An early stop, for example after the key was deleted, gets the full grace period.
-        assert_eq!(term.kill_at_after(seconds(101)), seconds(103));
-        assert_eq!(term.kill_at_after(term.stop_at()), term.kill_at());
-        assert_eq!(term.kill_at_after(seconds(108)), seconds(109));
-        // A stop after the deadline gets no grace period.
-        assert_eq!(term.kill_at_after(seconds(200)), seconds(200));
     }
 
     #[test]

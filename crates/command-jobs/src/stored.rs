@@ -49,9 +49,6 @@ pub struct Description {
     /// Whether each input names a block, which the command gets on its standard input.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reads_blocks: bool,
-    /// Keeps older workers away, which would ignore [`Parameters::resources`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_resources: bool,
 }
 
 /// The paths that travel between the submitter and each task.
@@ -205,21 +202,11 @@ pub struct Text(pub Vec<u8>);
 impl Description {
     /// Returns `None` if the job's tasks are not commands, or are those of a newer version.
     pub fn of(status: &Status) -> Option<Self> {
-        let description: Self = serde_json::from_value(status.description.clone()).ok()?;
+        let mut stored = status.description.clone();
+        // Stored jobs can have this field, which repeats what their parameters say.
+        stored.as_object_mut()?.remove("has_resources");
+        let description: Self = serde_json::from_value(stored).ok()?;
         (!description.command.is_empty()).then_some(description)
-    }
-
-    /// Workers of version 0.1 ignore what they do not know, but skip a job without `folder`. So
-    /// only a job that they run correctly has that field.
-    pub fn to_json(&self, parameters: &Parameters) -> Value {
-        let Self { command, folder, .. } = self.clone();
-        let plain = Self { command, folder, ..Self::default() };
-        match (parameters.time_limit, parameters.tries, parameters.delay) {
-            (None, None, None) if *self == plain => {
-                json!({ "command": plain.command, "folder": plain.folder })
-            }
-            _ => json!(self),
-        }
     }
 
     /// Returns a checksum of what the line says, and of its `owner`.

@@ -8,7 +8,8 @@ use althing::engine::{
     Claim, Engine, Entries, Guarantees, Lease, Member, QueuePosition, Resource, WaitQueues, Write,
     Written,
 };
-use althing::{Entry, Error, ErrorKind, Token};
+use althing::kv::Entry;
+use althing::{Error, ErrorKind, Token};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 

@@ -19,6 +19,7 @@ pub mod bank;
 mod cases;
 mod context;
 mod deployment;
+pub mod dumps;
 mod faulty_engine;
 mod holder;
 #[cfg(doctest)]
@@ -42,13 +43,3 @@ pub use deployment::Deployment;
 pub use proxy::Proxy;
 pub use runner::{run, run_on_each, run_on_setups};
 pub use wait::{eventually, output_lines, retry};
-
-use std::time::Duration;
-
-#[doc(hidden)]
-#[deprecated(since = "0.2.0", note = "use `TEST_TIMEOUT`")]
-pub const PATIENCE: Duration = TEST_TIMEOUT;
-
-#[doc(hidden)]
-#[deprecated(since = "0.2.0", note = "use `CaseContext`")]
-pub type Site = CaseContext;

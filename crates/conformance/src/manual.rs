@@ -1,5 +1,6 @@
 //! Compiles the Rust samples of the manual. `test_manual.py` checks that no page is missing.
 
+#![allow(unexpected_cfgs, reason = "only the soak passes `released_manual` to rustdoc")]
 #![allow(
     rustdoc::invalid_codeblock_attributes,
     reason = "the samples in other languages have titles for the site"
@@ -34,3 +35,8 @@ struct ReferenceReplication;
 
 #[doc = include_str!("../../../docs/guides/workers.md")]
 struct GuidesWorkers;
+
+/// A soak runs the samples of the last release too.
+#[cfg(released_manual)]
+#[doc = include_str!(env!("ALTHING_RELEASED_MANUAL"))]
+struct Released;

@@ -233,30 +233,3 @@ async fn forward(
         }
     }
 }
-
-// The names of the first release.
-impl Proxy {
-    #[doc(hidden)]
-    #[deprecated(since = "0.2.0", note = "use `heal`")]
-    pub fn mend(&self) {
-        self.heal();
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "0.2.0", note = "use `hang_connections`")]
-    pub fn strand(&self) {
-        self.hang_connections();
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "0.2.0", note = "use `is_cut_pending`")]
-    pub fn counts(&self) -> bool {
-        self.is_cut_pending()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "0.2.0", note = "use `wait_until_cut`")]
-    pub async fn is_cut(&self) {
-        self.wait_until_cut().await;
-    }
-}

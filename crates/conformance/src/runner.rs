@@ -3,7 +3,6 @@
 use std::panic::resume_unwind;
 use std::process::ExitCode;
 
-use althing_testbed::test_binary_name;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
@@ -24,7 +23,7 @@ const PARALLEL_CASES: usize = 16;
 ///
 /// Most cases share one deployment. Fault cases run one at a time on a second deployment.
 pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> ExitCode {
-    let mut setup = Setup::new(&test_binary_name(), "", start);
+    let mut setup = Setup::new("engine", "", start);
     setup.prefix.clear();
     run_on_setups(&[setup])
 }

@@ -59,7 +59,7 @@ test("the overview shows a waiting lock and a dead message without a reload", as
   await go("");
   await site.hold("report");
   const waiter = site.spawn("lock", "report");
-  await until("it waits", async () => (await site.run("locks", "report")).includes("waits"));
+  await until("it waits", async () => (await site.run("lock", "list", "report")).includes("waits"));
   await appears(context, "report 1 waiter");
   waiter.kill();
   site.spawn("queue", "run", "first", "--", "sh", "-c", "cat >&2; exit 65");
@@ -116,14 +116,14 @@ test("a bulk action covers the messages that it has named", async () => {
   await press("Replay these");
   await see(page, "#notices", "Replayed 2 messages");
   assert.deepEqual(await counts("mail"), { ready: 2, dead: 4 });
-  assert.match(await site.run("queue", "dead", "mail"), /id-late/);
+  assert.match(await site.run("queue", "failed", "mail"), /id-late/);
 });
 
 test("messages are replayed, cancelled and purged, and a queue is paused", async () => {
   await press("Replay", row("id-c"));
   assert.deepEqual(await counts("mail"), { ready: 3, dead: 3 });
   await confirm("Cancel", "Cancel this message?", { within: row("id-e") });
-  assert.doesNotMatch(await site.run("queue", "dead", "mail"), /id-e/);
+  assert.doesNotMatch(await site.run("queue", "failed", "mail"), /id-e/);
   await confirm("Replay all", "Replay 2 dead messages?");
   assert.deepEqual(await counts("mail"), { ready: 5, dead: 0 });
   await press("Pause the queue");
@@ -244,7 +244,7 @@ test("a key is saved only over the revision that was edited", async () => {
 });
 
 test("a job is retried, cancelled and deleted", async () => {
-  const job = async () => (await site.json("jobs")).jobs.find((it) => it.name === "crunch");
+  const job = async () => (await site.json("job", "list")).jobs.find((it) => it.name === "crunch");
   await assert.rejects(site.run("run", "crunch", "--", "test", "1", "=", ":::", "1", "2", "3"));
   await go("job", { name: "crunch" });
   await confirm("Retry", "Retry 2 failed tasks?");

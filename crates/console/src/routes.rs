@@ -10,7 +10,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
-use maud::Markup;
+use maud::Html;
 use tokio::time::{Instant, timeout};
 
 use crate::actions::{self, Actor, Ending};
@@ -191,7 +191,7 @@ async fn write(view: &View, body: Incoming, actor: Actor) -> Response {
     }
 }
 
-fn page(status: StatusCode, document: Markup) -> Response {
+fn page(status: StatusCode, document: Html) -> Response {
     respond_with(status, "text/html; charset=utf-8", document.into_string())
 }
 

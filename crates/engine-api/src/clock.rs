@@ -8,10 +8,6 @@ use rustix::time::clock_gettime;
 /// Maximum sleep before the clock is read again. Timers stop during suspend; this clock does not.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Former name of [`POLL_INTERVAL`].
-#[deprecated(since = "0.2.0", note = "use `POLL_INTERVAL`")]
-pub const LOOK: Duration = POLL_INTERVAL;
-
 /// One moment on all three clocks. It is set once [`follow_paused_time`] has been called.
 static ORIGIN: OnceLock<(Instant, Duration, SystemTime)> = OnceLock::new();
 

@@ -71,25 +71,11 @@ impl Error {
         self
     }
 
-    /// Former name of [`Self::with_hint`].
-    #[deprecated(since = "0.2.0", note = "use `with_hint`")]
-    #[must_use]
-    pub fn hint(self, hint: impl Into<String>) -> Self {
-        self.with_hint(hint)
-    }
-
     /// Adds the underlying error. [`StdError::source`] returns it.
     #[must_use]
     pub fn with_source(mut self, source: impl StdError + Send + Sync + 'static) -> Self {
         self.0.source = Some(Arc::new(source));
         self
-    }
-
-    /// Former name of [`Self::with_source`].
-    #[deprecated(since = "0.2.0", note = "use `with_source`")]
-    #[must_use]
-    pub fn caused_by(self, source: impl StdError + Send + Sync + 'static) -> Self {
-        self.with_source(source)
     }
 
     /// Replaces the kind.

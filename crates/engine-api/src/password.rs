@@ -134,10 +134,5 @@ async fn run(script: &str) -> io::Result<String> {
 }
 
 fn first_line(from: impl Read) -> io::Result<String> {
-    let text = io::read_to_string(from.take(BYTES_MAX))?;
-    if text.contains('\0') {
-        return Err(io::Error::other("the encoding is not UTF-8"));
-    }
-    let mut lines = text.trim_start_matches('\u{feff}').split(['\r', '\n']);
-    Ok(lines.next().unwrap_or_default().to_owned())
+    Ok(althing_text::read_text(from, BYTES_MAX)?.lines().next().unwrap_or_default().to_owned())
 }

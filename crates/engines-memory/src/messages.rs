@@ -244,10 +244,6 @@ impl Subscription for Consumer {
         Ok(claimed)
     }
 
-    fn checks_pace(&self) -> bool {
-        true
-    }
-
     fn next_turn(&self) -> Option<Duration> {
         *self.next_turn.lock()
     }

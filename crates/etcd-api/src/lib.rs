@@ -13,14 +13,6 @@ mod secrets;
 
 pub use codec::{PresizingEncoder, SmallBufferCodec};
 
-/// Former name of [`SmallBufferCodec`].
-#[deprecated(since = "0.2.0", note = "use `SmallBufferCodec`")]
-pub type FittedCodec<T, U> = SmallBufferCodec<T, U>;
-
-/// Former name of [`PresizingEncoder`].
-#[deprecated(since = "0.2.0", note = "use `PresizingEncoder`")]
-pub type FittedEncoder<T> = PresizingEncoder<T>;
-
 /// The encoded file descriptor set, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!("../generated/descriptors.bin");
 
@@ -50,12 +42,6 @@ impl etcdserverpb::Member {
     /// lists them separately.
     pub fn api_urls(&self) -> &[String] {
         if self.is_witness { &self.witness_ur_ls } else { &self.client_ur_ls }
-    }
-
-    /// Former name of [`Self::api_urls`].
-    #[deprecated(since = "0.2.0", note = "use `api_urls`")]
-    pub fn own_urls(&self) -> &[String] {
-        self.api_urls()
     }
 }
 

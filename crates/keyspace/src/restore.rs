@@ -12,7 +12,7 @@ use crate::command::{decode_alarm, decode_member};
 use crate::digest::Digest;
 use crate::history::{History, Version};
 use crate::keyspace::{CHANGE_SIZE, Keyspace, key_size, version_size};
-use crate::snapshot::{FORMAT_VERSION, FORMAT_VERSION_MIN, MAGIC, Tag};
+use crate::snapshot::{FORMAT_VERSION, MAGIC, Tag};
 use crate::tree::Edit;
 use crate::{AuthState, Key, LEASE_SECONDS_MAX, Snapshot, Value};
 
@@ -202,11 +202,7 @@ impl SnapshotDecoder {
 
     fn restore_header(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let is_ours = reader.take(MAGIC.len()) == Ok(&MAGIC);
-        if !is_ours
-            || !reader
-                .u8()
-                .is_ok_and(|format| (FORMAT_VERSION_MIN..=FORMAT_VERSION).contains(&format))
-        {
+        if !is_ours || reader.u8() != Ok(FORMAT_VERSION) {
             return Err(RestoreError::UnknownFormat);
         }
         self.keyspace.state.revision = reader.i64()?;

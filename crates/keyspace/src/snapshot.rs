@@ -19,11 +19,8 @@ use crate::{Alarm, AuthState, Rejection};
 /// Maximum size in bytes of a block that [`Snapshot::write`] passes to its sink.
 pub const BLOCK_SIZE_MAX: usize = 64 << 10;
 
-/// The format version that this build writes. Version 2 added leases, and version 3 added users,
-/// roles and alarms.
+/// The format of the keyspace within a snapshot or a backup.
 pub(crate) const FORMAT_VERSION: u8 = 3;
-/// The oldest format that this build reads.
-pub(crate) const FORMAT_VERSION_MIN: u8 = 2;
 /// The first field of a snapshot's header record.
 pub(crate) const MAGIC: [u8; 8] = *b"althkeys";
 

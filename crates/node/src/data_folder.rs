@@ -9,8 +9,7 @@ use althing_replication::runtime::initial_settings;
 use althing_replication::runtime::succession;
 #[doc(hidden)]
 pub use althing_replication::runtime::succession::Predecessors;
-use althing_storage::recognition::IdentityRecord;
-use althing_storage::{RealDisk, Store};
+use althing_storage::Store;
 
 /// Returns the place within `member`.
 pub fn nested(data: &Path) -> PathBuf {
@@ -36,11 +35,4 @@ pub fn files(folder: &Path) -> Vec<String> {
     let is_record =
         |name: &str| name == initial_settings::FILE || succession::FILES.contains(&name);
     names.filter(|it| Store::is_node_file(it) || is_record(it)).collect()
-}
-
-/// Returns whether the stopped node directly in `folder` has stored the identity of its cluster.
-#[doc(hidden)]
-pub fn has_cluster_identity(folder: &Path) -> bool {
-    let record = RealDisk::open(folder).and_then(|disk| IdentityRecord::load(&disk));
-    matches!(record, Ok(Some(record)) if record.identity().is_some())
 }

@@ -68,7 +68,7 @@ impl Backup {
             Payload::Configuration(configuration) => Some((**configuration).clone()),
             _ => None,
         });
-        let last = logged.or_else(|| opened.snapshots.configuration(opened.snapshot?).ok()?);
+        let last = logged.or_else(|| opened.snapshots.configuration(opened.snapshot?).ok());
         let members = last
             .filter(|it| it.contains(opened.identity.node))
             .map_or(0, |it| it.members().count());
@@ -94,7 +94,7 @@ fn replay(opened: OpenedStore<RealDisk>) -> Result<Keyspace, OfflineBackupError>
     if let Some(id) = opened.snapshot {
         let failed = |error: SnapshotError| OfflineBackupError::Snapshot(error.to_string());
         let configuration = opened.snapshots.configuration(id).map_err(failed)?;
-        if configuration.is_some_and(|members| members.is_witness(opened.identity.node)) {
+        if configuration.is_witness(opened.identity.node) {
             return Err(OfflineBackupError::Witness);
         }
         keyspace =

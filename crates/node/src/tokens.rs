@@ -52,7 +52,7 @@ const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 pub(crate) fn new_token() -> (String, TokenDigest) {
     let mut bytes = [0; 32];
     SystemRandom::new().fill(&mut bytes).expect("the system has random bytes");
-    let token: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let token = hex::encode(bytes);
     let digest = token_digest_of(&token);
     (token, digest)
 }

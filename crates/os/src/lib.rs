@@ -3,6 +3,7 @@
 //! It serves only Althing's own crates, and can change in any release.
 
 pub mod disk;
+pub mod files;
 #[cfg(any(test, feature = "process"))]
 pub mod process;
 #[cfg(feature = "socket")]
@@ -22,3 +23,8 @@ pub const URL_OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg
 /// What starts the path of a Unix socket that only the processes of this machine look for. An
 /// abstract name of Linux needs no disk, and goes with its process.
 pub const LOCAL_SOCKET_PREFIX: &str = if cfg!(target_os = "linux") { "\0" } else { "/tmp/" };
+
+/// Returns the name of this machine.
+pub fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}

@@ -72,8 +72,8 @@ mod _althing {
         schedules::{pause_schedule, resume_schedule, trigger_schedule},
         share::{Peer, Share},
         stream::Stream,
-        supervisor::{Mark, StopCount, parse_seconds},
-        tasks::{LocalRun, PreparedFlow, Status, Tracker, add_extras, find_records},
+        supervisor::{Mark, StopCount, parse_memory, parse_seconds},
+        tasks::{LocalRun, PreparedFlow, Status, Tracker, add_extras, find_records, task_name},
         worker::{Attempt, Death, Stall, Worker, cores},
     };
 

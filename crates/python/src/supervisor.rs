@@ -4,6 +4,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use althing_process::{GRACE, Root, Tree};
+use althing_text::quantities;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use rustix::process::{Pid, getpid, getppid};
@@ -86,6 +87,11 @@ impl Mark {
 /// Reads a time with units as the command does, such as `1m30s`.
 #[pyfunction]
 pub(crate) fn parse_seconds(text: &str) -> PyResult<f64> {
-    let time = humantime::parse_duration(&text.to_lowercase());
-    Ok(time.map_err(|error| PyValueError::new_err(error.to_string()))?.as_secs_f64())
+    Ok(quantities::parse_duration(text).map_err(PyValueError::new_err)?.as_secs_f64())
+}
+
+/// Reads a size as the command's `--memory` does, such as `500M`.
+#[pyfunction]
+pub(crate) fn parse_memory(text: &str) -> PyResult<u64> {
+    quantities::parse_memory(text).map_err(PyValueError::new_err)
 }

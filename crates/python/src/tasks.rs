@@ -31,8 +31,14 @@ pub(crate) fn add_extras(
 ) -> PyResult<Vec<u8>> {
     let keep = keep.map(|time| time.0);
     let details = details.map(decode).transpose()?;
-    let extras = Extras { version, keep, random_id, details, suits_older_python: true };
+    let extras = Extras { version, keep, random_id, details };
     extras.add_to(body).map_err(raise)
+}
+
+/// Returns the name of a task, from the field `task` of its message.
+#[pyfunction]
+pub(crate) fn task_name(field: &str) -> &str {
+    binding::name_in(field)
 }
 
 /// Returns the status of each task and flow with this ID.

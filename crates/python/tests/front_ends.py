@@ -18,7 +18,7 @@ from work import work
 
 LIMITS = "--lease {LEASE}s --time-limit {LIMIT}s"
 SUBMIT = f"althing run work {LIMITS} -j 1"
-PYTHON = "python -m althing.worker work_tasks --processes 1 --concurrency 1 --grace {GRACE}"
+PYTHON = "python -m althing.worker work_tasks --slots 1 --concurrency 1 --grace {GRACE}"
 # The source and the command line of each column in the manual.
 FRONT_ENDS = {
     "`queue run`": ("queue", f"althing queue run work {LIMITS} --grace {{GRACE}}s -- WORK"),

@@ -9,7 +9,6 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from importlib.metadata import files
 from pathlib import Path
 
 import pytest
@@ -44,11 +43,11 @@ def answering(url: str) -> str:
 
 
 def uwsgi_command(descriptor: int, module: str, options: str = "") -> list[str]:
-    program = next(it.locate() for it in files("uwsgi") or [] if it.name == "uwsgi")
+    program = [sys.executable, "-c", "import pyuwsgi; pyuwsgi.run()"]
     options += (
         f" --master --enable-threads --die-on-term --need-app --http-socket fd://{descriptor}"
     )
-    return [str(program), "--virtualenv", sys.prefix, "--module", module, *options.split()]
+    return [*program, "--module", module, *options.split()]
 
 
 def redis_command(port: int, options: str = "") -> list[str]:
@@ -124,7 +123,7 @@ def zookeeper(folder: Path) -> Iterator[str]:
 @contextmanager
 def cluster(folder: Path) -> Iterator[str]:
     variables = {"PATH": os.defpath, "HOME": str(folder), "TMPDIR": str(folder)}
-    command = [COMMAND, "dev", "--ports", "random"]
+    command = [COMMAND, "server", "dev", "--ports", "random"]
     with running(command, signal.SIGINT, stdout=subprocess.PIPE, env=variables) as dev:
         while "ALTHING_ENDPOINTS=" not in (printed := line(dev)):
             pass

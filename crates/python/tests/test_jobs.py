@@ -255,7 +255,7 @@ def test_a_drained_worker_returns(redis_url: str, name: str) -> None:
             COMMAND,
             "--engine",
             redis_url,
-            "workers",
+            "worker",
             "drain",
             f"{os.uname().nodename}:{worker.pid}",
         ]

@@ -5,6 +5,7 @@ import os
 import re
 import shutil
 import socket
+import subprocess
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from dataclasses import replace
@@ -15,7 +16,7 @@ import pytest
 import servers
 from manual_pages import Exchange, SavedFile, remarks, steps
 from manual_terminal import Terminal
-from support import REPOSITORY, TIMEOUT, free_port
+from support import IS_SOAK, REPOSITORY, TIMEOUT, free_port
 
 # `cargo xtask tidy` checks that a translation has the same blocks.
 PAGES = [
@@ -31,12 +32,55 @@ VARYING = [
 ]
 """Times, durations and rates, tokens and IDs, and ports and process IDs."""
 BUILD_TIMEOUT = 12 * TIMEOUT
+RELEASE = "2974415f"
+"""The last release. A program that follows its manual keeps working."""
+UPGRADE_STEPS: dict[str, tuple[str, str]] = {}
+"""For words of a step in the changelog, the text of that manual which it changes, and to what."""
 
 
 @pytest.mark.timeout(BUILD_TIMEOUT + 2 * TIMEOUT)
 @pytest.mark.parametrize("page", PAGES)
 def test_the_page_prints_what_it_shows(page: str, tmp_path: Path) -> None:
     _follow((REPOSITORY / page).read_text(), tmp_path)
+
+
+def _git(*arguments: str) -> str:
+    return subprocess.check_output(["git", *arguments], cwd=REPOSITORY, text=True)
+
+
+def _released_pages() -> list[object]:
+    if not IS_SOAK:
+        return [pytest.param("", marks=pytest.mark.skip(reason="needs soak"))]
+    pages = _git("grep", "--name-only", "^```console", RELEASE, "--", "README.md", "docs")
+    return [page for page in pages.split() if ".zh-CN" not in page]
+
+
+@pytest.mark.timeout(BUILD_TIMEOUT + 2 * TIMEOUT)
+@pytest.mark.parametrize("page", _released_pages())
+def test_the_page_of_the_last_release_prints_what_it_shows(page: str, tmp_path: Path) -> None:
+    changelog = " ".join((REPOSITORY / "CHANGELOG.md").read_text().split())
+    assert [step for step in UPGRADE_STEPS if step not in changelog] == []
+    _follow(_fill(_git("show", page), dict(UPGRADE_STEPS.values())), tmp_path)
+
+
+@pytest.mark.skipif(not IS_SOAK, reason="needs soak")
+@pytest.mark.timeout(3 * BUILD_TIMEOUT)
+def test_the_rust_samples_of_the_last_release_pass(tmp_path: Path) -> None:
+    pages = _git("grep", "--name-only", "^```rust", RELEASE, "--", "README.md", "docs").split()
+    manual = tmp_path / "manual.md"
+    manual.write_text(
+        "\n".join(_git("show", page) for page in pages if "getting-started" not in page)
+    )
+
+    variables = {"ALTHING_RELEASED_MANUAL": str(manual), "RUSTDOCFLAGS": "--cfg released_manual"}
+    doctests = "cargo test --doc --package althing-conformance --features sqlx manual::Released"
+    output = subprocess.check_output(
+        doctests.split(),
+        cwd=REPOSITORY,
+        env=os.environ | _prepare_cargo(tmp_path) | variables,
+        text=True,
+    )
+    assert re.search(r"ok\. [1-9]\d* passed", output), output
 
 
 def test_each_rust_sample_is_a_doctest_without_hidden_lines() -> None:

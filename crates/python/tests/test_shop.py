@@ -52,7 +52,7 @@ def test_each_order_gets_one_email(
             if server == "gunicorn"
             else uwsgi_command(descriptor, "shop"),
             [COMMAND, "outbox", "relay", "--from", url, "--to", url, "--lease", "2s"],
-            [sys.executable, "-m", "althing.worker", "shop", "--processes", "1"],
+            [sys.executable, "-m", "althing.worker", "shop", "--slots", "1"],
         ]
 
         def start(command: list[str]) -> subprocess.Popen[str]:

@@ -47,7 +47,7 @@ def test_workers_run_what_any_process_sends(report: Report) -> None:
     for number in range(30):
         chores.note.options(key="counted").send(str(number), times=1)
     asyncio.run(chores.note.send_async("a", times=3))
-    with worker("--processes", "2"):
+    with worker("--slots", "2"):
         eventually(lambda: chores.tasks.queue.counts().done == 32)
     assert [it for it in report() if it.isdigit()] == [str(it) for it in range(30)]
     assert sorted(it for it in report() if it.isalpha()) == ["aaa", "late"]
@@ -57,7 +57,7 @@ def test_workers_run_what_any_process_sends(report: Report) -> None:
 def test_one_process_runs_async_tasks_together(report: Report) -> None:
     chores.meet.options(id="first").send("a", "b")
     chores.meet.options(id="second").send("b", "a")
-    with worker("--processes", "1"):
+    with worker("--slots", "1"):
         eventually(lambda: len(report()) == 4)
     assert sorted(report()[2:]) == ["first has met", "second has met"]
 
@@ -68,7 +68,7 @@ def test_each_failure_ends_among_the_dead_with_its_reason(report: Report) -> Non
     for task in (chores.fail, chores.sleep, chores.sleep_async):
         task.options(id=task.name).send()
     queue.put("hello", id="foreign")
-    with worker("--processes", "1"):
+    with worker("--slots", "1"):
         eventually(lambda: queue.counts().dead == 4)
         chores.keep_the_gil.options(id="stuck").send()
         eventually(lambda: queue.counts().dead == 5)
@@ -87,7 +87,7 @@ def test_a_stop_waits_for_the_running_task_and_starts_no_other(
     stop: signal.Signals, report: Report
 ) -> None:
     chores.outlast_the_stop.send(0.3)
-    with worker("--processes", "1") as process:
+    with worker("--slots", "1") as process:
         eventually(report)
         chores.note.send("later")
         os.killpg(process.pid, stop)
@@ -99,7 +99,7 @@ def test_a_stop_waits_for_the_running_task_and_starts_no_other(
 @on_redis
 def test_a_killed_process_costs_an_attempt_and_an_abrupt_stop_none(report: Report) -> None:
     chores.outlast_the_stop.send(120)
-    with worker("--processes", "1", "--grace", "0.1") as process:
+    with worker("--slots", "1", "--grace", "0.1") as process:
         eventually(report)
         os.kill(int(report()[0].split()[0]), signal.SIGKILL)
         eventually(lambda: len(report()) == 2)
@@ -112,7 +112,7 @@ def test_a_killed_process_costs_an_attempt_and_an_abrupt_stop_none(report: Repor
 def test_a_crash_ends_its_programs_and_spares_the_tasks_around_it(report: Report) -> None:
     queue = chores.tasks.queue
     queue.put_all(chores.once.message(crashes=number == 20) for number in range(40))
-    with worker("--processes", "1"):
+    with worker("--slots", "1"):
         eventually(lambda: (it := queue.counts()).done + it.dead == 40)
     assert queue.counts().dead == 1
     [program] = report()
@@ -123,7 +123,7 @@ def test_a_crash_ends_its_programs_and_spares_the_tasks_around_it(report: Report
 @on_redis
 def test_the_children_of_a_task_end_as_anywhere_else(report: Report) -> None:
     chores.fork.send()
-    with worker("--processes", "1"):
+    with worker("--slots", "1"):
         eventually(report)
     assert report() == ["-15 3"]
 
@@ -141,7 +141,7 @@ def test_each_tick_runs_on_one_of_several_workers(
     report: Report, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("CRON", "* * * * * *")
-    with worker("--processes", "1"), worker("--processes", "1"):
+    with worker("--slots", "1"), worker("--slots", "1"):
         eventually(lambda: len(report()) >= 3)
     assert len(set(ticks := report())) == len(ticks)
 
@@ -156,7 +156,7 @@ def test_a_paused_schedule_sends_only_what_is_triggered(
 
     schedule = f"{name}.chores.tick"
     monkeypatch.setenv("CRON", "* * * * * *")
-    with althing.connect() as client, worker("--processes", "1"):
+    with althing.connect() as client, worker("--slots", "1"):
         eventually(lambda: len(report()) > 0)
         client.pause_schedule(schedule)
         # A tick that has begun holds this lock.
@@ -221,7 +221,7 @@ def test_a_worker_relays_the_tasks_in_its_own_database(report: Report, url: str)
     with closing(sqlite3.connect(url.removeprefix("sqlite:"))) as database, database:
         database.executescript(";".join(outbox.schema("sqlite")))
         chores.note.options(transaction=database).send("committed")
-    with worker("--processes", "1"):
+    with worker("--slots", "1"):
         eventually(lambda: report() == ["committed"])
 
 

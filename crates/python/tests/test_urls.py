@@ -61,7 +61,7 @@ def test_an_engine_of_the_command_is_refused(url: str) -> None:
         althing.connect(url)
 
 
-@pytest.mark.parametrize("words", [["outbox", "init", "--from"], ["locks", "--engine"]])
+@pytest.mark.parametrize("words", [["outbox", "init", "--from"], ["lock", "list", "--engine"]])
 def test_the_command_takes_the_same_urls(words: list[str], name: str, tmp_path: Path) -> None:
     def run(url: str) -> subprocess.CompletedProcess[str]:
         command = [servers.COMMAND, *words, url]

@@ -67,7 +67,7 @@ def cancel(end: FrontEnd) -> None:
         end.queue.pause()
         end.queue.purge()
     else:
-        end.run("althing jobs cancel work")
+        end.run("althing job cancel work")
     eventually(lambda: not end.is_locked("busy"))
 
 
@@ -147,12 +147,12 @@ def outage(end: FrontEnd) -> None:
 def drain(end: FrontEnd) -> None:
     def listed() -> list[str]:
         time.sleep(0.3)
-        return end.run("althing workers -o raw").split("\t")
+        return end.run("althing worker -o raw").split("\t")
 
     end.start()
     eventually(lambda: listed()[1:2] == ["working"])
     assert listed()[4].startswith(f"{end.source} work")
-    end.run(f"althing workers drain {listed()[0]}")
+    end.run(f"althing worker drain {listed()[0]}")
     eventually(lambda: listed()[1:2] == ["draining"])
     if end.source == "queue":
         eventually(lambda: end.peek("first").get("last_attempt", {}).get("number") == 1)
@@ -211,12 +211,12 @@ def test_a_silent_worker_does_not_pass_for_a_drained_one(tmp_path: Path) -> None
     with FrontEnd("`work`", tmp_path / "worker") as end:
         end.prepare()
         end.start()
-        eventually(lambda: end.run("althing workers -o raw"))
-        name = end.run("althing workers -o raw").split()[0]
+        eventually(lambda: end.run("althing worker -o raw"))
+        name = end.run("althing worker -o raw").split()[0]
         end.process.send_signal(signal.SIGSTOP)
         end.callback(end.process.send_signal, signal.SIGCONT)
         with pytest.raises(subprocess.CalledProcessError, match="exit status 6"):
-            end.run(f"althing workers drain {name} --wait")
+            end.run(f"althing worker drain {name} --wait")
         end.process.send_signal(signal.SIGCONT)
         end.touch("finish")
         assert end.process.wait(TIMEOUT) == 0

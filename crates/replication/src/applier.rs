@@ -237,8 +237,7 @@ impl<M: StateMachine> Application for Applier<M> {
     /// A member that is too old stops, and must not count for the majority then.
     fn may_vote(&self, member: NodeId) -> bool {
         let roster = self.host.roster.lock();
-        roster.cluster_version().is_none()
-            || roster.version(member) >= roster.cluster_version() && !roster.has_old_library(member)
+        roster.cluster_version().is_none() || roster.version(member) >= roster.cluster_version()
     }
 
     fn take_listed_addresses(&mut self) -> Option<BTreeMap<NodeId, String>> {

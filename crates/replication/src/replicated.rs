@@ -158,7 +158,7 @@ impl<M: StateMachine> Replicated<M> {
         }
     }
 
-    async fn stamp(&self, version: u32) -> Result<Option<Stamp>, Error> {
+    async fn stamp(&self, version: u32) -> Result<Stamp, Error> {
         if version > M::VERSION {
             let message = format!("the command needs version {version}; raise `VERSION` to that");
             return Err(Error::input(message));
@@ -191,7 +191,7 @@ impl<M: StateMachine> Replicated<M> {
             let expiry = time.saturating_add(self.node.id_retention.as_secs());
             Ticket { id: id.to_owned(), fingerprint, time, expiry }
         });
-        let record = Record::Command(stamp, ticket, &bytes);
+        let record = Record::Command(Some(stamp), ticket, &bytes);
         match self.node.propose(&record).await {
             Ok(outcome) => outcome.expect("it is a command").map_err(Error::of_refusal),
             Err(error) => Err(self.explain_request_error(error).await),

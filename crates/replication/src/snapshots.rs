@@ -50,9 +50,7 @@ impl<M: StateMachine> Frozen for FrozenMachine<M> {
     fn hash(self: Box<Self>) -> Option<u64> {
         // An old library has another digest.
         let roster = &self.state.roster;
-        let differs = |node| {
-            roster.has_old_library(node) || roster.version(node).is_some_and(|it| it != M::VERSION)
-        };
+        let differs = |node| roster.version(node).is_some_and(|it| it != M::VERSION);
         if self.host.member_ids().into_iter().any(differs) {
             return None;
         }

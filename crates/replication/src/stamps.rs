@@ -23,34 +23,22 @@ pub(crate) enum Obstacle {
 }
 
 impl<M: StateMachine> Node<M> {
-    /// Returns the stamp of a command that needs `version`, or `None` beside an old library.
-    pub(crate) async fn stamp(&self, version: u32) -> Result<Option<Stamp>, Obstacle> {
+    /// Returns the stamp of a command that needs `version`.
+    pub(crate) async fn stamp(&self, version: u32) -> Result<Stamp, Obstacle> {
         let cluster_version = self.host.roster.lock().cluster_version();
         if cluster_version >= Some(version) {
-            return Ok(Some(self.stamp_now(version)));
-        }
-        if let Ok(None) = self.stamp_by_members(version) {
-            return Ok(None);
+            return Ok(self.stamp_now(version));
         }
 
         // A stamp shuts older members out for good, and a refusal must not rest on an old roster.
         self.handle.linearizable_barrier().await.map_err(Obstacle::Request)?;
-        self.stamp_by_members(version)
-    }
-
-    fn stamp_by_members(&self, version: u32) -> Result<Option<Stamp>, Obstacle> {
         let roster = self.host.roster.lock().clone();
         let mut members = self.host.member_ids();
-        let is_stamped = roster.cluster_version().is_some()
-            || !members.iter().any(|member| roster.has_old_library(*member));
-
-        // Only a stamp stops a member that starts later with an older version.
-        let unstarted = if is_stamped { version } else { 0 };
-        members.retain(|member| roster.version(*member).unwrap_or(unstarted) < version);
+        members.retain(|member| roster.version(*member).is_some_and(|own| own < version));
         if !members.is_empty() && roster.cluster_version() < Some(version) {
             return Err(Obstacle::TooOld(members));
         }
-        Ok(is_stamped.then(|| self.stamp_now(version)))
+        Ok(self.stamp_now(version))
     }
 
     /// Proposes a tick whenever this node leads and its machine is due.
@@ -64,7 +52,7 @@ impl<M: StateMachine> Node<M> {
             }
 
             if self.handle.leader() == Some(self.handle.node)
-                && let Ok(Some(stamp)) = self.stamp(0).await
+                && let Ok(stamp) = self.stamp(0).await
             {
                 // The next round tries again.
                 let _ = self.propose(&Record::Tick(stamp)).await;

@@ -10,7 +10,6 @@ extern crate std;
 mod algorithms;
 mod bucket_index;
 mod circle;
-mod deprecated;
 mod direct_table;
 mod domains;
 mod error;
@@ -36,8 +35,6 @@ mod update;
 
 pub use algorithms::{Jump, Maglev, Memento, MultiProbe, Rendezvous, jump};
 pub use circle::{Circle, Walk, hash_of_u32};
-#[expect(deprecated, reason = "the old names stay exported")]
-pub use deprecated::{DefaultHash, Owned};
 pub use error::RingError;
 #[cfg(feature = "md5")]
 pub use hasher::Md5;

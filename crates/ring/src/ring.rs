@@ -14,8 +14,7 @@ use crate::node_table::NodeTable;
 use crate::placement::Placement;
 use crate::settings::Settings;
 
-/// The hasher type if `H` is omitted. It depends on a feature only because existing programs rely
-/// on both meanings of `Ring<Id>`.
+/// The hasher type if `H` is omitted. Without the feature `rapidhash`, the caller passes one.
 #[cfg(feature = "rapidhash")]
 pub(crate) type ImplicitHasher = crate::hasher::RapidHash;
 #[cfg(not(feature = "rapidhash"))]

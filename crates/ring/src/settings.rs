@@ -47,36 +47,18 @@ pub enum PointBits {
     ThirtyTwo,
     /// The upper **44** bits of a 64-bit hash, which is all that a [`Circle`] keeps. Among a
     /// million points, the chance of any collision is about 1 in 30, and id order resolves it.
-    ///
-    /// [`PointBits::FortyFour`] is the same value under an accurate name. The variant keeps this
-    /// name because serialized rings and `use` declarations contain it.
     #[default]
-    #[cfg_attr(feature = "serde", serde(alias = "FortyFour"))]
-    SixtyFour,
+    #[cfg_attr(feature = "serde", serde(alias = "SixtyFour"))]
+    FortyFour,
 }
 
 impl PointBits {
-    /// The upper 44 bits, which is the default. Works in expressions and exhaustive patterns like
-    /// the variant [`SixtyFour`](Self::SixtyFour), which it equals.
-    ///
-    /// ```
-    /// use althing_ring::PointBits;
-    ///
-    /// let bits = match PointBits::default() {
-    ///     PointBits::ThirtyTwo => 32,
-    ///     PointBits::FortyFour => 44,
-    /// };
-    /// assert_eq!(bits, 44);
-    /// ```
-    #[expect(non_upper_case_globals, reason = "an alias of a variant")]
-    pub const FortyFour: Self = Self::SixtyFour;
-
     /// Returns the mask of the significant hash bits.
     #[inline]
     pub(crate) fn mask(self) -> u64 {
         match self {
             Self::ThirtyTwo => !0 << 32,
-            Self::SixtyFour => crate::point::POSITION_MASK,
+            Self::FortyFour => crate::point::POSITION_MASK,
         }
     }
 }

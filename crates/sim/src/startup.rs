@@ -136,7 +136,6 @@ pub(crate) fn read_snapshot(
     id: LogId,
 ) -> Result<(Keyspace, Configuration), String> {
     let configuration = snapshots.configuration(id).map_err(|error| error.to_string())?;
-    let configuration = configuration.ok_or("the snapshot has no configuration")?;
     let mut reader = snapshots.read(id).map_err(|error| error.to_string())?;
     let mut restore = SnapshotDecoder::new();
     while let Some(block) = reader.next_block().map_err(|error| error.to_string())? {

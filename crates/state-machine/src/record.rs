@@ -24,7 +24,7 @@ pub enum Record<'a> {
     Copied(NodeId),
 }
 
-/// What a proposer adds to a command. Version 0.2.0 stops at it.
+/// What a proposer adds to a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     /// The Unix time in nanoseconds.

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use althing_core::{Index, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// The bit of a started version that says that the member knows [stamps](crate::Stamp). Version
-/// 0.2.0 keeps it in its snapshots, clears it when it starts, and compares no states beside it.
+/// The bit of a started version that says that the member knows [stamps](crate::Stamp). During a
+/// rolling upgrade, a node of 0.3.0 looks for it.
 const KNOWS_STAMPS: u32 = 1 << 31;
 
 /// It keeps removed members too, whose number the configuration limits.
@@ -36,11 +36,6 @@ impl Roster {
 
     pub fn version(&self, node: NodeId) -> Option<u32> {
         self.started.get(&node.number()).map(|it| it.1 & !KNOWS_STAMPS)
-    }
-
-    /// Returns whether the member's last start was with a library that knows no stamps.
-    pub fn has_old_library(&self, node: NodeId) -> bool {
-        self.started.get(&node.number()).is_some_and(|it| it.1 & KNOWS_STAMPS == 0)
     }
 
     pub const fn cluster_version(&self) -> Option<u32> {

@@ -8,7 +8,6 @@ use crate::{OpenError, atomic_file};
 pub(crate) const FILE: &str = "identity";
 
 /// The format version of the whole folder. It increases with every change to any file format.
-/// Opening an older folder upgrades it, after which older builds refuse it.
 const FORMAT_VERSION: u32 = 4;
 const MAGIC: &[u8; 8] = b"ALTHNODE";
 const SIZE_MAX: usize = 256;
@@ -38,8 +37,6 @@ pub(crate) enum InitStage {
 pub(crate) struct IdentityFile {
     pub(crate) identity: Identity,
     pub(crate) stage: InitStage,
-    /// The folder has an older format version than this build writes.
-    pub(crate) is_old: bool,
 }
 
 /// Reads the identity file, if it exists.
@@ -49,12 +46,15 @@ pub(crate) fn load<D: Disk>(disk: &D) -> Result<Option<IdentityFile>, OpenError>
     let mut reader = Reader::new(&bytes);
     let version =
         decode_magic_and_version(&mut reader).map_err(|_| damaged("malformed content"))?;
-    if !(1..=FORMAT_VERSION).contains(&version) {
+    if version < FORMAT_VERSION {
+        return Err(damaged("no release has written this format"));
+    }
+    if version > FORMAT_VERSION {
         let supported = FORMAT_VERSION;
         return Err(OpenError::NewerFormat { file: FILE.into(), found: version, supported });
     }
     let (identity, stage) = decode(&mut reader).map_err(|_| damaged("malformed content"))?;
-    Ok(Some(IdentityFile { identity, stage, is_old: version < FORMAT_VERSION }))
+    Ok(Some(IdentityFile { identity, stage }))
 }
 
 /// Writes the identity file atomically and durably.

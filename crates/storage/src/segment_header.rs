@@ -3,8 +3,7 @@
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Ballot, Index, LogId, Random};
 
-/// The log format that this build writes, and the newest that it reads. Version 2 had no
-/// acceptances, and version 1 had no configurations either.
+/// The format of the log.
 pub(crate) const FORMAT_VERSION: u32 = 3;
 
 /// The number of a log segment. Numbers start at one and have no gaps.
@@ -73,7 +72,7 @@ impl SegmentHeader {
     pub(crate) fn decode(body: &[u8]) -> Result<Self, SegmentHeaderError> {
         let mut reader = Reader::new(body);
         let version = reader.u32()?;
-        if !(1..=FORMAT_VERSION).contains(&version) {
+        if version != FORMAT_VERSION {
             return Err(SegmentHeaderError::Version(version));
         }
         let header = Self {

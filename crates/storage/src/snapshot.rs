@@ -18,11 +18,10 @@ pub(crate) const BLOCK_SIZE: usize = 64 << 10;
 /// snapshot.
 pub(crate) const SYNC_INTERVAL_BYTES: u64 = 256 << 10;
 
-/// The format version that is written. Version 1 had no configuration, and is still readable.
+/// The format of a snapshot file.
 const FORMAT_VERSION: u32 = 2;
 const MAGIC: &[u8; 8] = b"ALTHSNAP";
-/// The size of the header up to and including the configuration's length. A version 1 header ends
-/// there, with the checksum in place of the length.
+/// The size of the header up to and including the configuration's length.
 const HEADER_PREFIX_SIZE: usize = 40;
 /// Maximum size of an encoded configuration, in bytes.
 const CONFIGURATION_SIZE_MAX: usize = 512 << 10;
@@ -95,12 +94,11 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         SnapshotReader::open(self.open_file(id)?, name, id)
     }
 
-    /// Returns the configuration stored in the snapshot `id`. `None` for format version 1, which
-    /// has none.
+    /// Returns the configuration stored in the snapshot `id`.
     ///
     /// # Errors
     /// As [`Self::read`].
-    pub fn configuration(&self, id: LogId) -> Result<Option<Configuration>, SnapshotError> {
+    pub fn configuration(&self, id: LogId) -> Result<Configuration, SnapshotError> {
         Ok(self.read(id)?.configuration)
     }
 
@@ -273,7 +271,7 @@ impl<D: Disk> Drop for SnapshotWriter<D> {
 pub struct SnapshotReader<F> {
     file: F,
     name: String,
-    configuration: Option<Configuration>,
+    configuration: Configuration,
     seed: u32,
     buffer: Vec<u8>,
     offset: u64,
@@ -394,12 +392,8 @@ pub(crate) fn read_header<F: DiskFile>(file: &F) -> Result<Vec<u8>, DiskError> {
     let read = file.read_at(0, &mut bytes)?;
     bytes.truncate(read);
     let mut reader = Reader::new(&bytes);
-    let lengths = reader.take(MAGIC.len()).and_then(|_| {
-        let version = reader.u32()?;
-        reader.take(HEADER_PREFIX_SIZE - MAGIC.len() - 8)?;
-        Ok((version, reader.u32()? as usize))
-    });
-    if let Ok((2.., length)) = lengths
+    let length = reader.take(HEADER_PREFIX_SIZE - size_of::<u32>()).and_then(|_| reader.u32());
+    if let Ok(length) = length.map(|length| length as usize)
         && length <= CONFIGURATION_SIZE_MAX
     {
         let mut rest = vec![0; length + 4];
@@ -410,7 +404,7 @@ pub(crate) fn read_header<F: DiskFile>(file: &F) -> Result<Vec<u8>, DiskError> {
 }
 
 /// Validates the header of the snapshot `id` and returns its configuration.
-fn check_header(bytes: &[u8], id: LogId) -> Result<Option<Configuration>, DecodeError> {
+fn check_header(bytes: &[u8], id: LogId) -> Result<Configuration, DecodeError> {
     const INVALID_HEADER: DecodeError = DecodeError::Invalid { what: "invalid snapshot header" };
     let (body, checksum) = bytes.split_last_chunk::<4>().ok_or(DecodeError::EndOfInput)?;
     if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
@@ -419,19 +413,12 @@ fn check_header(bytes: &[u8], id: LogId) -> Result<Option<Configuration>, Decode
     let mut reader = Reader::new(body);
     let begins = reader.take(MAGIC.len())? == MAGIC;
     let version = reader.u32()?;
-    if !begins || reader.log_id()? != id {
+    if !begins || version != FORMAT_VERSION || reader.log_id()? != id {
         return Err(INVALID_HEADER);
     }
-    let configuration = match version {
-        1 => None,
-        FORMAT_VERSION => {
-            let mut reader = Reader::new(reader.bytes(CONFIGURATION_SIZE_MAX)?);
-            let configuration = Configuration::decode(&mut reader)?;
-            reader.finish()?;
-            Some(configuration)
-        }
-        _ => return Err(INVALID_HEADER),
-    };
+    let mut encoded = Reader::new(reader.bytes(CONFIGURATION_SIZE_MAX)?);
+    let configuration = Configuration::decode(&mut encoded)?;
+    encoded.finish()?;
     reader.finish()?;
     Ok(configuration)
 }

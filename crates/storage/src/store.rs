@@ -177,11 +177,8 @@ fn is_data_file(name: &str) -> bool {
 
 /// Checks the folder's identity, or writes it if the folder is new.
 fn check_or_write_identity<D: Disk>(disk: &D, identity: &Identity) -> Result<InitStage, OpenError> {
-    if let Some(IdentityFile { identity: found, stage, is_old }) = identity::load(disk)? {
+    if let Some(IdentityFile { identity: found, stage }) = identity::load(disk)? {
         identity::check_matches(found, identity)?;
-        if is_old {
-            identity::save(disk, identity, stage)?;
-        }
         return Ok(stage);
     }
     if let Some(file) = disk.list()?.into_iter().find(|name| is_data_file(name)) {

@@ -12,7 +12,6 @@ pub mod needs;
 mod node;
 mod port;
 mod process;
-mod released;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -24,11 +23,6 @@ pub use needs::{is_soak, need, program};
 pub use node::Node;
 pub use port::{free_port, free_port_with_bus};
 pub use process::Process;
-#[expect(deprecated, reason = "the released names stay")]
-pub use released::{
-    althing_command, etcd_3_5, etcd_3_6, etcd_3_7, jetcd, kafka, kubernetes, lab_page, mysql, nats,
-    nats_current, other_althing, rabbitmq, skip, test_binary_name, tool, valkey,
-};
 
 /// Maximum wait for an event that a test expects. It is long enough for a slow, busy machine.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);

@@ -2,10 +2,10 @@
 
 use std::io::{self, BufRead as _, BufReader, Read};
 
+use crate::encoding::{BUFFER_BYTES, Decoded, MARK};
+
 /// Maximum size of a record in bytes.
 pub const RECORD_BYTES_MAX: usize = 1 << 20;
-/// The byte order mark that Windows programs put at the start of a file.
-pub const BOM: &str = "\u{feff}";
 
 /// What ends a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,10 +17,10 @@ pub enum Separator {
     Byte(u8),
 }
 
-/// Yields each record without its end, also the empty ones. Lines lose their byte order mark.
+/// Yields each record of a [`Decoded`] text without its end, also the empty ones.
 #[derive(Debug)]
 pub struct Records<R> {
-    source: BufReader<R>,
+    source: BufReader<Decoded<R>>,
     separator: Separator,
     /// The byte that ends a record.
     end: u8,
@@ -32,16 +32,14 @@ impl<R: Read> Records<R> {
     /// Reads `source` through a buffer.
     pub fn new(source: R, separator: Separator) -> Self {
         let end = if let Separator::Byte(end) = separator { end } else { b'\n' };
-        Self { source: BufReader::with_capacity(256 << 10, source), separator, end, number: 0 }
+        let source = BufReader::with_capacity(BUFFER_BYTES, Decoded::new(source));
+        Self { source, separator, end, number: 0 }
     }
 
     fn read(&mut self) -> io::Result<Option<Vec<u8>>> {
         let is_line = self.separator == Separator::Line;
         if self.number == 0 {
             let start = self.source.fill_buf()?;
-            if is_utf16(start) || is_line && has_utf16_lines(start) {
-                return Err(io::Error::other("the text is UTF-16; save it as UTF-8"));
-            }
             // The end can be the start of CR LF, or an LF that an editor has added.
             let lines = start.trim_ascii_end();
             if is_line && lines.contains(&b'\r') && !lines.contains(&b'\n') {
@@ -61,8 +59,8 @@ impl<R: Read> Records<R> {
         record.pop_if(|last| *last == self.end);
         if is_line {
             record.pop_if(|last| matches!(last, b'\r' | b'\n'));
-            if self.number == 1 && record.starts_with(BOM.as_bytes()) {
-                record.drain(..BOM.len());
+            if record.starts_with(MARK.as_bytes()) {
+                record.drain(..MARK.len());
             }
             if record.contains(&b'\n') {
                 return Err(io::Error::other("the lines end with both CR and LF; use one of them"));
@@ -83,22 +81,4 @@ impl<R: Read> Iterator for Records<R> {
     fn next(&mut self) -> Option<Self::Item> {
         self.read().transpose()
     }
-}
-
-/// Whether the first line ends as in UTF-16 without a byte order mark: its LF is half of a pair.
-fn has_utf16_lines(bytes: &[u8]) -> bool {
-    let (pairs, _) = bytes.as_chunks::<2>();
-    matches!(pairs.iter().find(|pair| pair.contains(&b'\n')), Some([b'\n', 0] | [0, b'\n']))
-        && starts_as_utf16(bytes)
-}
-
-/// Whether a text starts with ASCII letters in UTF-16 without a byte order mark.
-pub const fn starts_as_utf16(bytes: &[u8]) -> bool {
-    matches!(bytes, [1..=127, 0, _, 0, ..] | [0, 1..=127, 0, ..])
-}
-
-/// Whether the bytes are UTF-16 with a byte order mark. Binary data can start with the same two
-/// bytes, so a zero byte is required too.
-pub fn is_utf16(bytes: &[u8]) -> bool {
-    matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) && bytes.contains(&0)
 }

@@ -27,7 +27,6 @@
 
 #[cfg(feature = "jobs")]
 pub mod jobs;
-mod machine;
 pub mod queue;
 #[cfg(feature = "schedules")]
 pub mod schedule;

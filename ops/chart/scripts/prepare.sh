@@ -53,9 +53,9 @@ write_draft() (
         if [[ $status != *"Status: true"* ]]; then
             # A backup can have the user although authentication is off.
             etcdctl user get root &>/dev/null ||
-                althing user add root --new-password-file - <<<"$ETCDCTL_PASSWORD"
-            althing user grant-role root root
-            althing auth enable
+                althing server user add root --new-password-file - <<<"$ETCDCTL_PASSWORD"
+            althing server user grant-role root root
+            althing server auth enable
         fi
     fi
     # This fails if a backup needs another password, without which no member could join.

@@ -14,7 +14,6 @@ use althing_testbed::need;
 use althing_testbed::needs::{Need, Source};
 use anyhow::{Context as _, Result, bail, ensure};
 
-pub(crate) use other_builds::export;
 pub(crate) use registries::{from_conda, from_npm, from_pypi, from_pypi_with};
 
 use crate::command::target_dir;

@@ -30,7 +30,7 @@ pub(super) fn release(root: &Path, commit: &str, folder: &Path) -> Result<()> {
 }
 
 /// Writes the files of a commit into `folder`.
-pub(crate) fn export(root: &Path, commit: &str, folder: &Path) -> Result<()> {
+fn export(root: &Path, commit: &str, folder: &Path) -> Result<()> {
     let archive = tempfile::NamedTempFile::new()?;
     let mut git = Command::new("git");
     git.current_dir(root).args(["archive", commit, "--output"]).arg(archive.path());

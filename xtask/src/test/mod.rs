@@ -27,7 +27,7 @@ pub(crate) use options::Options;
 use crate::command::target_dir;
 use crate::cost::timed;
 use crate::install::Installer;
-use crate::{compat, features, size};
+use crate::{features, size};
 use plan::Plan;
 use program::{Build, Tests};
 use tally::Tally;
@@ -78,7 +78,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
         if interrupt::is_requested() {
             tally.fail("the run", "a signal has interrupted it");
         } else if options.soak && options.is_whole() {
-            finish_soak(root, &tally);
+            lint_features(root, &tally);
         }
     }
 
@@ -93,14 +93,11 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     Ok(has_passed)
 }
 
-/// `compat` replaces the command in the target folder, so no test may run beside it.
-fn finish_soak(root: &Path, tally: &Tally) {
-    for (task, result) in [("features", features::lint_each(root)), ("compat", compat::run(root))] {
-        let name = format!("cargo xtask {task}");
-        match result {
-            Ok(true) => {}
-            Ok(false) => tally.fail(&name, "see its output above"),
-            Err(error) => tally.fail(&name, &format!("{error:#}")),
-        }
+fn lint_features(root: &Path, tally: &Tally) {
+    let name = "cargo xtask features";
+    match features::lint_each(root) {
+        Ok(true) => {}
+        Ok(false) => tally.fail(name, "see its output above"),
+        Err(error) => tally.fail(name, &format!("{error:#}")),
     }
 }

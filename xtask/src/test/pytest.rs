@@ -31,10 +31,7 @@ pub(super) const SERVERS: [&str; 12] = [
 ];
 
 pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) -> Result<()> {
-    // An ordinary run has `python3`, which `.python-version` makes the oldest that is supported.
-    let install =
-        if is_soak { python::install_tools_on_newest_python } else { python::install_tools };
-    let tools = match install(build.root) {
+    let tools = match python::install_tools(build.root) {
         Ok(tools) => tools,
         Err(error) => {
             tally.skip("all tests of the Python package", 1, &format!("pytest: {error:#}"));
@@ -74,7 +71,6 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
     pytest.env("ALTHING_MANUAL_TARGET", target_dir(build.root).join("manual"));
     if is_soak {
         pytest.env("ALTHING_SOAK", "1");
-        pytest.args(["-k", &format!("not {}", python::NEEDS_LIBPYTHON)]);
     }
     // This leaves out Rust's tools.
     pytest.env("PATH", "/usr/local/bin:/usr/bin:/bin");

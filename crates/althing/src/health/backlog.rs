@@ -92,7 +92,7 @@ fn judge_rate(
     wait: Duration,
     thresholds: &Thresholds,
 ) -> Option<bool> {
-    // Consumers of older releases store no marks.
+    // A group has no marks on a broker, or before a consumer has stored one.
     let Some(progress) = &group.progress else { return Some(wait < thresholds.attempt) };
     let Change { time, totals } = progress.within(thresholds.wait / 2);
     let turns = time.min(wait).div_duration_f64(pace.interval) as u64;

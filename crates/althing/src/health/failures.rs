@@ -170,8 +170,8 @@ fn recent_outcomes<'a>(
         .filter(move |(_, recent)| recent.group == name)
 }
 
-/// Returns whether the last failure of a message was a crash. A crash records no error. Neither
-/// does a worker of an old release, but that one delays the retry.
+/// Returns whether the last failure of a message was a crash. A crash records no error, and
+/// delays no retry.
 fn has_crashed(group: &SampledGroup<'_>, &(peeked, failures): &FailedMessage<'_>) -> bool {
     peeked.attempt.as_ref().is_none_or(|record| {
         record.number < failures || record.number == failures && record.error.is_none()
@@ -223,7 +223,7 @@ fn find_dead(group: &SampledGroup<'_>) -> Option<Finding> {
     let age = group.dead.iter().filter_map(|peeked| peeked.time).min().map(Age::since);
     let finding = finding.with_count(group.counts.dead).with_commonest_cause(&causes).with_age(age);
 
-    // Brokers and older releases keep expired messages among the dead.
+    // Brokers keep expired messages among the dead.
     let expired =
         group.dead.iter().filter(|peeked| peeked.reason.as_deref() == Some(EXPIRED_REASON));
     let have_all_expired = expired.count() as u64 == group.counts.dead;

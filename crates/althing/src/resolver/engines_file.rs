@@ -1,6 +1,6 @@
 //! The file that gives engines names.
 
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use toml_edit::{DocumentMut, Item, TableLike};
@@ -209,16 +209,7 @@ pub(super) fn read_first_line(path: &Path) -> Result<String, Error> {
 }
 
 fn read_text(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    std::fs::File::open(path)?.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > BYTES_MAX {
-        return Err(io::Error::other("the file is larger than 1 MiB"));
-    }
-
-    let text = str::from_utf8(&bytes).ok().filter(|text| !text.contains('\0'));
-    let text =
-        text.ok_or_else(|| io::Error::other("the encoding is not UTF-8; save it as UTF-8"))?;
-    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
+    althing_text::read_text(std::fs::File::open(path)?, BYTES_MAX)
 }
 
 fn read_error(path: &Path, error: io::Error) -> Error {

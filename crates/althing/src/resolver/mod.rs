@@ -87,10 +87,7 @@ impl Resolver {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
             .filter(|(name, _)| name.starts_with("ALTHING_") || name.starts_with("ETCDCTL_"));
-        let exported = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from);
-        let config_folder = exported
-            .filter(|folder| folder.is_absolute())
-            .or_else(|| Some(std::env::home_dir()?.join(".config")));
+        let config_folder = althing_os::files::xdg_folder("XDG_CONFIG_HOME", ".config");
         Self { variables: variables.collect(), config_folder, ..Self::default() }
     }
 
@@ -188,7 +185,7 @@ impl Resolver {
             {
                 Err(two_stores(&engine, &listed).with_hint("unset one, or pass --endpoints"))
             }
-            // No script for an earlier release has a name, so a name means its keys too.
+            // A name says that the engine has the keys too. A URL can be meant only for locks.
             (Some(engine), _) if is_name && need != Need::Cluster => engine.map(Some),
             (_, Some(listed)) => Ok(Some(listed)),
             (engine, None) => engine.transpose(),

@@ -1,6 +1,5 @@
-//! The public API on the in-memory engine, including its deprecated names.
+//! The public API on the in-memory engine.
 
-use std::num::NonZeroU32;
 use std::time::Duration;
 
 use althing::kv::{Change, Write};
@@ -158,42 +157,4 @@ fn debug_prints_message_cause_and_hint_on_separate_lines() {
 
     let quoting = Error::new(ErrorKind::Server, "failed: connection refused");
     assert_eq!(format!("{:?}", quoting.with_source(refused())), "failed: connection refused");
-}
-
-#[tokio::test]
-#[expect(deprecated, reason = "tests the deprecated names")]
-async fn deprecated_names_keep_working() -> Result {
-    use althing::Change::Set;
-    use althing::engine::{Line, Lines, Standing};
-    use althing::{Entry, Place, Write};
-
-    let althing = Althing::open("mem:deprecated".parse()?).await?;
-    let election = althing.election("scheduler");
-    let mut observer = election.observe()?;
-    assert_eq!(observer.next().await?, None);
-    let guard = election.campaign("ann").within(LONG).await?;
-    assert_eq!(error_kind(election.campaign("bob").at_once().await), Some(ErrorKind::Busy));
-    guard.proclaim("new").await?;
-    assert_eq!(observer.next().await?.expect("a leader").payload, b"new");
-
-    let lines: Vec<Line> = althing.lines().await?;
-    assert_eq!(lines, Lines::lines(&**althing.engine()).await?);
-    let places: Vec<Place> = althing.places(Kind::Election, "scheduler").await?;
-    let standing = Standing { token: places[0].token, ahead: Vec::new() };
-    assert_eq!(standing.token, guard.token());
-    assert!(althing.group("workers").watch()?.next().await?.is_empty());
-
-    // The argument types of these two are still inferred.
-    althing.semaphore("pool", "1".parse().expect("a number")).acquire().await?.release().await?;
-    althing.barrier("start", 1.try_into().unwrap_or(NonZeroU32::MIN)).wait().await?;
-
-    let write = Write::put("key", "value").for_only(LONG);
-    assert_eq!(write.ttl, Some(LONG));
-    althing.kv().write(write).await?;
-    let entry: Entry = althing.kv().get("key").await?.expect("the key exists");
-    assert_eq!(althing.kv().watch("").next().await?, [Set(entry)]);
-
-    let error = Error::new(ErrorKind::Server, "a").caused_by(std::io::Error::other("b")).hint("c");
-    assert_eq!(format!("{error:?}"), "a\ncause: b\ntry:   c");
-    Ok(())
 }

@@ -14,7 +14,7 @@ use althing::work::{Attempt, Ending, Failure, Worker, roster};
 use althing::{Althing, Error, ErrorKind};
 use futures_util::{TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -113,25 +113,6 @@ async fn the_sources_of_a_worker_share_its_slot_its_row_and_its_drain() -> Resul
 }
 
 #[tokio::test(start_paused = true)]
-#[expect(deprecated, reason = "released programs use `Consumer::run`")]
-async fn a_borrowing_handler_can_be_spawned_and_outlasts_a_panic() -> Result<(), Error> {
-    let queue = Althing::in_memory().queue("mail");
-    queue.send_all(["bad", "good"]).await?;
-    let consumer = queue.consumer().start().await?;
-    let running = tokio::spawn(async move {
-        let run = consumer.run(8, async |delivery| {
-            assert_ne!(delivery.body(), b"bad");
-            Ok::<_, Error>(())
-        });
-        run.await
-    });
-    sleep(MINUTE).await;
-    let counts = queue.counts().await?;
-    assert_eq!((counts.done, counts.dead, running.is_finished()), (1, 1, false));
-    Ok(())
-}
-
-#[tokio::test(start_paused = true)]
 async fn sent_ticks_pile_up_only_on_request() -> Result<(), Error> {
     for (missed, expected) in [(Missed::Latest, 1..=1), (Missed::Skip, 1..=1), (Missed::All, 4..=5)]
     {
@@ -162,17 +143,17 @@ async fn a_private_store_follows_the_paused_clock() -> Result<(), Error> {
 }
 
 #[tokio::test(start_paused = true)]
-#[expect(deprecated, reason = "released programs use `Consumer::run`")]
 async fn an_only_attempt_keeps_its_slot_until_its_outcome_is_stored() -> Result<(), Error> {
     let queue = Althing::in_memory().queue("payments");
     queue.send("first").await?;
     let consumer = queue.consumer().attempts(1).start().await?;
-    let has_run = Notify::new();
-    let handler = async |_: &_| {
-        has_run.notify_one();
-        Ok::<_, Error>(())
+    let worker = Worker::new(1);
+    let stopping = worker.clone();
+    let handler = move |_| {
+        stopping.stop();
+        async { Ok(()) }
     };
-    consumer.run_until(has_run.notified(), 1, handler).await?;
+    worker.consume(consumer).run(handler).await?;
     assert_eq!(queue.counts().await?.done, 1);
     Ok(())
 }
@@ -202,25 +183,6 @@ async fn a_worker_that_waits_for_its_job_can_be_drained() -> Result<(), Error> {
     let [listed] = &roster::list(&althing).await?[..] else { panic!("there is one worker") };
     roster::drain(&althing, listed).await?;
     timeout(MINUTE, waiting).await.expect("it is drained").expect("no panic")
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_timed_pause_names_an_older_worker_of_its_group() -> Result<(), Error> {
-    let althing = Althing::in_memory();
-    for name in ["mail", "api"] {
-        let consuming = Worker::new(1).consume(althing.queue(name).consumer().start().await?);
-        tokio::spawn(consuming.run(async |_| Ok(())));
-    }
-    // What a worker of 0.2.0 publishes.
-    let older = r#"{"machine":"web1","pid":7,"sources":[{"kind":"queue","name":"mail"}]}"#;
-    let _membership = althing.group("althing/workers").join(older).await?;
-    sleep(MINUTE).await;
-
-    althing.queue("api").pause_for(MINUTE).await?;
-    let error = althing.queue("mail").pause_for(MINUTE).await.expect_err("a worker goes on");
-    assert!(error.message().contains("web1:7"), "{error}");
-    assert!(althing.queue("mail").status().await?.is_paused());
-    Ok(())
 }
 
 #[tokio::test(start_paused = true)]

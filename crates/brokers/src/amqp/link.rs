@@ -137,9 +137,9 @@ impl Endpoints {
 althing_engine_api::debug_fields!(Endpoints);
 
 fn tls_config(url: &mut EngineUrl) -> Result<OwnedTLSConfig, Error> {
-    let mut read = |option, label| url.take(option).map(|it| pem::read(&it, option, label));
-    let cert_chain = read("ca", "CERTIFICATE").transpose()?;
-    let identity = match (read("cert", "CERTIFICATE"), read("key", "PRIVATE KEY")) {
+    let mut read = |option, section| url.take(option).map(|it| pem::read(&it, option, section));
+    let cert_chain = read("ca", pem::Section::Certificate).transpose()?;
+    let identity = match (read("cert", pem::Section::Certificate), read("key", pem::Section::Key)) {
         (Some(pem), Some(key)) => Some(OwnedIdentity::PKCS8 { pem: pem?.into(), key: key?.into() }),
         (None, None) => None,
         _ => return Err(Error::new(ErrorKind::Input, "the URL needs both `cert` and `key`")),

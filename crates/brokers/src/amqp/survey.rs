@@ -88,7 +88,7 @@ struct Replies {
     counts: Counts,
     senders: u64,
     members: u64,
-    /// 1 if the group has any consumer, else 0. This includes older clients, which do not subscribe
+    /// 1 if the group has any consumer, else 0. This includes one that has not subscribed
     /// to the `MEMBERS` queue.
     active: u64,
 }

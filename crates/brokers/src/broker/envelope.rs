@@ -27,7 +27,7 @@ pub(crate) struct Envelope {
     pub(crate) serial: u64,
     /// Why it is dead.
     pub(crate) reason: Option<String>,
-    /// When it died, by [`now_ms`]. An older client stores zero.
+    /// When it died, by [`now_ms`]. Zero if that is unknown.
     pub(crate) died: u64,
     /// The only group that receives it, if it was replayed into a log that all groups read.
     pub(crate) group: Option<String>,

@@ -1,9 +1,11 @@
 //! Connects and logs in to NATS.
 
+use std::fs::File;
 use std::sync::Arc;
 
 use althing_engine_api::support::pem;
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use althing_text::read_text;
 use async_nats::{ConnectErrorKind, ConnectOptions, Event};
 use tokio::sync::{Mutex, watch};
 
@@ -24,11 +26,14 @@ pub(super) struct Connector {
 
 impl Connector {
     pub(super) fn new(url: &mut EngineUrl) -> Result<Self, Error> {
-        let mut file = |option, label| {
-            let path = url.take(option);
-            path.as_ref().map(|path| pem::read(path, option, label)).transpose().map(|_| path)
+        let mut file = |option, section| {
+            url.take(option).map(|path| checked_pem_path(path, option, section)).transpose()
         };
-        let files = [file("ca", "CERTIFICATE")?, file("cert", "CERTIFICATE")?, file("key", "KEY")?];
+        let files = [
+            file("ca", pem::Section::Certificate)?,
+            file("cert", pem::Section::Certificate)?,
+            file("key", pem::Section::Key)?,
+        ];
         if files[1].is_some() != files[2].is_some() {
             return Err(Error::new(ErrorKind::Input, "the URL needs both `cert` and `key`"));
         }
@@ -134,9 +139,9 @@ impl Login {
         // A user may pass the secret instead of its path, so no error shows the path.
         let invalid =
             |option, fault| Error::new(ErrorKind::Input, format!("the `{option}` file {fault}"));
-        let read = |option, path| match std::fs::read_to_string(path) {
+        let read = |option, path| match File::open(path).and_then(|it| read_text(it, 1 << 20)) {
             Ok(text) => {
-                let lines = text.split(['\r', '\n', '\u{feff}']).map(str::trim);
+                let lines = text.lines().map(str::trim);
                 Ok(lines.filter(|it| !it.is_empty()).flat_map(|it| [it, "\n"]).collect::<String>())
             }
             Err(cause) => Err(invalid(option, "cannot be read").with_source(cause)),
@@ -160,4 +165,14 @@ impl Login {
             }
         }
     }
+}
+
+/// The driver reads these files itself, and knows no UTF-16.
+fn checked_pem_path(path: String, option: &str, section: pem::Section) -> Result<String, Error> {
+    pem::read(&path, option, section)?;
+    if std::fs::read(&path).is_ok_and(|file| althing_text::has_utf16_mark(&file)) {
+        let message = format!("the file {path} of the option `{option}` is UTF-16");
+        return Err(Error::new(ErrorKind::Input, message).with_hint("save it as UTF-8"));
+    }
+    Ok(path)
 }

@@ -11,13 +11,13 @@ use crate::commands::cron::{CronArguments, CronVerb};
 use crate::commands::doctor::DoctorArguments;
 use crate::commands::elect::ElectArguments;
 use crate::commands::engines::EngineCommand;
+use crate::commands::etcd::EtcdArguments;
 use crate::commands::gossip::GossipCommand;
 use crate::commands::jobs::{JobsArguments, RunArguments, WorkArguments};
 use crate::commands::kv::KvCommand;
-use crate::commands::kv::watch::WatchArguments;
 use crate::commands::lab::LabArguments;
 use crate::commands::lock::LockArguments;
-use crate::commands::locks::{LockVerb, LocksArguments};
+use crate::commands::locks::LockVerb;
 use crate::commands::outbox::OutboxCommand;
 use crate::commands::queue::QueueCommand;
 use crate::commands::ring::RingCommand;
@@ -28,6 +28,7 @@ use crate::commands::txn::TxnCommand;
 use crate::commands::workers::WorkersArguments;
 use crate::global::GlobalArguments;
 use crate::input;
+use crate::settings::ServeArguments;
 
 /// Distributed locks, elections, transactions, queues and jobs, and an etcd-compatible server
 #[derive(Debug, Parser)]
@@ -48,14 +49,8 @@ pub(crate) enum Command {
     /// Read, write and watch keys
     #[command(subcommand)]
     Kv(KvCommand),
-    /// Print changes to keys as they happen
-    #[command(hide = true)]
-    Watch(WatchArguments),
     /// Run a command while holding a lock or a semaphore
     Lock(LockArguments),
-    /// List locks with their holders and waiters
-    #[command(hide = true)]
-    Locks(LocksArguments),
     #[command(skip)]
     LockVerb(LockVerb),
     /// Run a command as the elected leader, or show the leader
@@ -77,13 +72,11 @@ pub(crate) enum Command {
     /// Run the tasks of all open jobs
     Work(WorkArguments),
     /// List, retry and cancel jobs, and print their results
-    #[command(alias = "jobs")]
     Job(JobsArguments),
     /// Show or cancel a task or a flow by its ID
     #[command(subcommand)]
     Task(TaskCommand),
     /// List and drain the workers of queues, tasks, jobs and schedules
-    #[command(alias = "workers")]
     Worker(WorkersArguments),
     /// Offer a file or folder to other machines, which pass it on among themselves
     Share(ShareArguments),
@@ -109,8 +102,12 @@ pub(crate) enum Command {
     /// Run and operate the etcd-compatible server
     #[command(subcommand)]
     Server(ServerCommand),
-    #[command(flatten)]
-    BareServer(ServerCommand),
+    /// Run one node of a cluster, as `althing server serve` does
+    #[command(hide = true)]
+    Serve(Box<ServeArguments>),
+    /// Run one node with etcd's flags, as `althing server etcd` does
+    #[command(hide = true)]
+    Etcd(EtcdArguments),
     /// Print the version
     #[command(hide = true)]
     Version,

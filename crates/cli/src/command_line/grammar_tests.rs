@@ -124,8 +124,8 @@ fn another_spelling_means_the_same_and_is_in_no_help() {
 }
 
 #[test]
-fn the_commands_of_the_server_work_without_its_name() {
-    for line in ["dev --nodes 1", "serve --name a", "status", "member list", "sim --seeds 1"] {
+fn the_commands_of_units_work_without_the_word_server() {
+    for line in ["serve --name a", "etcd --name a"] {
         assert_eq!(parse(line).expect(line), parse(&format!("server {line}")).expect(line));
     }
 }
@@ -144,9 +144,7 @@ fn a_name_can_be_spelled_like_a_verb() {
         ("lock --no-wait show", "Lock("),
         ("lock help", "Lock("),
         ("lock -- list -- true", "Lock("),
-        ("locks show", "Locks("),
         ("cron delete list", "CronVerb(Delete"),
-        ("cron list --delete", "Cron("),
         ("cron delete @daily -- true", "Cron("),
         ("share list", "ShareVerb"),
         ("share list list", "Share("),

@@ -1,8 +1,8 @@
 //! The top-level help: command groups, environment variables and exit codes.
 
-use clap::{Command, CommandFactory as _, Subcommand as _};
+use clap::{Command, CommandFactory as _};
 
-use super::{Arguments, ServerCommand, verbs};
+use super::{Arguments, verbs};
 
 /// Commands under their headings, most common first.
 type Groups = [(&'static str, &'static [&'static str])];
@@ -56,15 +56,10 @@ const CHILD_EXIT_CODE_HELP: &str =
 
 /// Returns the command-line definition with the top-level help attached.
 pub(crate) fn root_command() -> Command {
-    let grammar = verbs::add(Arguments::command())
-        .mut_subcommands(|command| match ServerCommand::has_subcommand(command.get_name()) {
-            true => command.hide(true),
-            false => command,
-        })
-        .mut_subcommand("server", |server| {
-            let template = template(&server, SERVER_GROUPS, &[]);
-            server.help_template(template)
-        });
+    let grammar = verbs::add(Arguments::command()).mut_subcommand("server", |server| {
+        let template = template(&server, SERVER_GROUPS, &[]);
+        server.help_template(template)
+    });
     let header = grammar.get_styles().get_header();
     let template = template(&grammar, COMMAND_GROUPS, &RARE_COMMANDS);
 

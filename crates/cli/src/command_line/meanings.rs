@@ -1,6 +1,8 @@
 //! What a person means by a word that is no command here: `kv set`, `queue push`, `schedule`.
 
-use super::{Command, root_command};
+use clap::Subcommand as _;
+
+use super::{Command, ServerCommand, root_command};
 use crate::output::warn;
 
 /// After a noun, the words that mean another command. The empty noun is `althing` itself.
@@ -9,6 +11,10 @@ const OTHER_COMMANDS: &[(&str, &str, &str)] = &[
     ("", "get", "kv get"),
     ("", "del delete", "kv delete"),
     ("", "key keys", "kv"),
+    ("", "watch", "kv watch"),
+    ("", "locks", "lock list"),
+    ("", "jobs", "job"),
+    ("", "workers", "worker"),
     ("", "compaction", "server compact"),
     ("", "endpoint cluster", "server status"),
     ("", "move-leader", "server member move-leader"),
@@ -51,9 +57,28 @@ const OTHER_COMMANDS: &[(&str, &str, &str)] = &[
     ("job", "work", "work"),
     ("worker", "run start", "work"),
     ("task", "list ls", "queue peek QUEUE"),
+    ("queue", "dead", "queue failed"),
+    ("queue", "replay", "queue retry"),
+    ("txn", "forget", "txn delete"),
+    ("outbox", "status", "outbox list"),
+    ("gossip", "members", "gossip list"),
+    ("server member", "lead", "server member move-leader"),
+    ("server alarm", "delete", "server alarm clear"),
     ("server", "watch", "kv watch"),
     ("server", "backup", "server snapshot save"),
     ("server", "restore", "server snapshot restore"),
+];
+
+/// After a command, a flag that it lacks, and what to write.
+const OTHER_FLAGS: &[(&str, &str, &str)] = &[
+    ("cron", "--list", "althing cron list"),
+    ("cron", "--delete", "althing cron delete NAME"),
+    ("cron", "--tz --timezone", "--zone"),
+    ("run", "--keep", "--retention"),
+    ("server sim", "--protocol", "--consensus"),
+    ("server sim", "--jobs", "--slots"),
+    ("server sim", "--storm", "--fault-duration"),
+    ("server sim", "--operations", "--request-rate"),
 ];
 
 /// A verb, and the words for it in other tools. The first verb that a noun has wins.
@@ -94,10 +119,19 @@ pub(super) fn meant(noun: &str, word: &str) -> Option<String> {
     if let Some(command) = other_command(noun, word) {
         return Some(format!("althing {command}"));
     }
+    if noun.is_empty() && ServerCommand::has_subcommand(word) {
+        return Some(format!("althing server {word}"));
+    }
     let verbs = verbs_of(noun);
     let has_verb = |verb: &str| !noun.is_empty() && verbs.iter().any(|known| known == verb);
     let (verb, _) = SYNONYMS.iter().find(|(verb, words)| has(words, word) && has_verb(verb))?;
     Some(format!("althing {noun} {verb}"))
+}
+
+/// Returns what `flag` means after the words of `command`.
+pub(super) fn meant_by_flag(command: &str, flag: &str) -> Option<&'static str> {
+    let row = OTHER_FLAGS.iter().find(|(after, flags, _)| *after == command && has(flags, flag));
+    row.map(|(.., meant)| *meant)
 }
 
 impl Command {
@@ -112,7 +146,7 @@ impl Command {
         Some(match self {
             Self::Lock(lock) => ("lock", &lock.name),
             Self::Elect(elect) => ("elect", &elect.name),
-            Self::Cron(cron) => ("cron", cron.name.as_ref()?),
+            Self::Cron(cron) => ("cron", &cron.name),
             Self::Share(share) => ("share", &share.name),
             Self::Fetch(fetch) => ("fetch", &fetch.name),
             Self::Run(run) => ("run", run.name.as_ref()?),

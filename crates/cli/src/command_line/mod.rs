@@ -58,8 +58,8 @@ fn read(matches: &ArgMatches, words: &[OsString]) -> Result<Arguments, clap::Err
     }
 
     arguments.command = match arguments.command {
-        Command::BareServer(command) => Command::Server(command),
-        Command::Watch(watch) => Command::Kv(KvCommand::Watch(watch)),
+        Command::Serve(serve) => Command::Server(ServerCommand::Serve(serve)),
+        Command::Etcd(etcd) => Command::Server(ServerCommand::Etcd(etcd)),
         command => command,
     };
     Ok(with_one_store(arguments, matches, words))
@@ -74,8 +74,7 @@ fn with_one_store(mut arguments: Arguments, matches: &ArgMatches, words: &[OsStr
 
 /// An alias or a wrapper puts `--endpoints` before the command, which can still name another store.
 fn overrides_endpoints(command: &str, words: &[OsString]) -> bool {
-    // A noun can be in the plural.
-    let is_command = |word: &OsString| *word == *command || *word == *format!("{command}s");
+    let is_command = |word: &OsString| *word == *command;
     let has = |flag| {
         let own =
             words.iter().skip_while(|word| !is_command(word)).take_while(|word| *word != "--");
@@ -99,7 +98,7 @@ fn allow_negative_names(grammar: clap::Command) -> clap::Command {
         .mut_subcommands(allow_negative_names)
 }
 
-/// Parses `lock -- NAME [-- COMMAND]`, and the same form of `elect` and `watch`. Their usual
+/// Parses `lock -- NAME [-- COMMAND]`, and the same form of `elect` and `kv watch`. Their usual
 /// grammar reads everything after the first `--` as the command.
 fn parse_names_after_dashes(words: &[OsString]) -> Option<Arguments> {
     let mut dashes = (0..words.len()).filter(|at| words[*at] == "--");

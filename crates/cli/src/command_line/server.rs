@@ -19,7 +19,7 @@ use crate::commands::users::role::RoleCommand;
 use crate::commands::users::user::UserCommand;
 use crate::settings::ServeArguments;
 
-/// The commands of the server. Each also works without the word `server`, as it was released.
+/// The commands of the server.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ServerCommand {
     /// Run a local cluster for development

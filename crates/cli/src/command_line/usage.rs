@@ -53,6 +53,13 @@ fn suggest_by_meaning(error: &clap::Error) -> Option<Failure> {
     let is_name = |word: &&str| word.starts_with(|letter: char| letter.is_ascii_lowercase());
     let path = Vec::from_iter(usage.split_whitespace().skip(2).take_while(is_name));
 
+    if let Some(flag) = error.get(ContextKind::InvalidArg).map(ToString::to_string)
+        && let Some(meant) = meanings::meant_by_flag(&path.join(" "), &flag)
+    {
+        let failure = Failure::usage(format!("`althing {}` has no `{flag}`", path.join(" ")));
+        return Some(failure.hint(format!("did you mean `{meant}`?")));
+    }
+
     let typed = match (error.get(ContextKind::InvalidSubcommand), path.last()) {
         (Some(word), _) if !usage.contains("<NAME>") => word.to_string(),
         // The parser has taken the word for a name, and stumbled over a later one.

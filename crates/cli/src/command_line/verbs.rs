@@ -26,7 +26,6 @@ pub(super) fn add(grammar: clap::Command) -> clap::Command {
     };
     grammar
         .mut_subcommand("lock", with(LockVerb::augment_subcommands))
-        .mut_subcommand("locks", with(LockVerb::augment_subcommands))
         .mut_subcommand("cron", with(CronVerb::augment_subcommands))
         .mut_subcommand("share", with(ShareVerb::augment_subcommands))
 }
@@ -34,7 +33,6 @@ pub(super) fn add(grammar: clap::Command) -> clap::Command {
 /// Returns whether a line that is valid with a name means a verb.
 pub(super) fn is_meant(matches: &ArgMatches) -> bool {
     match matches.subcommand() {
-        Some(("locks", of_noun)) => of_noun.get_one("prefix") == Some(&"list".to_owned()),
         Some(("lock", of_noun)) => {
             let name = of_noun.get_one::<String>("name");
             // In `lock show -- -name`, the last word is no program.
@@ -54,7 +52,7 @@ pub(super) fn read(matches: &ArgMatches) -> Option<Arguments> {
         return None;
     }
     let command = match noun {
-        "lock" | "locks" => Command::LockVerb(LockVerb::from_arg_matches(of_noun).ok()?),
+        "lock" => Command::LockVerb(LockVerb::from_arg_matches(of_noun).ok()?),
         "cron" => Command::CronVerb(CronVerb::from_arg_matches(of_noun).ok()?),
         "share" => Command::ShareVerb(ShareVerb::from_arg_matches(of_noun).ok()?),
         _ => return None,

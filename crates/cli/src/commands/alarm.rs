@@ -26,7 +26,6 @@ pub(crate) enum AlarmCommand {
     Raise(RaiseArguments),
     /// Clear alarms after fixing their cause
     #[command(after_help = "Example:\n  althing server alarm clear nospace")]
-    #[command(alias = "delete")]
     Clear(ClearArguments),
 }
 

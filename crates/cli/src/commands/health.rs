@@ -72,7 +72,7 @@ impl EndpointHealth {
                 let alarms = alarms.filter_map(|alarm| AlarmType::try_from(alarm.alarm).ok());
                 alarms.map(|alarm| alarm.as_str_name().to_owned()).collect()
             }
-            // Older servers list alarms for root only, but show them in every user's status.
+            // etcd 3.5 can list alarms for root only, but shows them in every user's status.
             None => match ignore_denial(client.call(Effect::Read, fetch_status).await)? {
                 Some(status) => status.errors.iter().filter_map(|it| parse_alarm(it)).collect(),
                 None => return Ok("alarms not checked: authentication required"),

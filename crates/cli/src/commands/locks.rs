@@ -81,14 +81,6 @@ pub(crate) async fn run_verb(global: &GlobalArguments, verb: LockVerb) -> Result
     print_listing(&listing, global.format())
 }
 
-/// Runs the former spelling `locks`, which also lists Althing's own resources.
-pub(crate) async fn run(
-    global: &GlobalArguments,
-    arguments: LocksArguments,
-) -> Result<Outcome, Failure> {
-    print_listing(&list(global, &arguments).await?, global.format())
-}
-
 /// Returns the wait queues that match the filters.
 async fn list(global: &GlobalArguments, arguments: &LocksArguments) -> Result<Listing, Failure> {
     let althing = global.connect().await?;

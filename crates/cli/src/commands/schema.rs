@@ -14,7 +14,7 @@ use crate::output::{Format, print, print_json};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 A client runs these statements by itself if its user may. Otherwise its error names the options to
-use here. Older clients keep working after an upgrade. `althing outbox schema` prints the outbox.
+use here. `althing outbox schema` prints the outbox.
 
 Examples:
   althing schema postgres | psql --username owner app

@@ -6,7 +6,8 @@ mod option;
 mod records;
 
 pub(crate) use self::records::stdin_records;
-pub(crate) use althing_text::{BOM, Separator, is_utf16};
+pub(crate) use althing_text::Separator;
+pub(crate) use althing_text::quantities::{normalize, trim};
 pub(crate) use file::{read_file, read_file_or_stdin, read_pem};
 pub(crate) use json::to_strict_json;
 pub(crate) use option::{NormalizingParser, enum_parser, one_of, parse_normalized};
@@ -17,28 +18,6 @@ pub(crate) const CURLY_QUOTES_ERROR: &str =
 
 pub(crate) fn is_curly_quote(c: char) -> bool {
     matches!(c, '\u{2018}'..='\u{201f}' | '«' | '»' | '＂' | '＇')
-}
-
-/// Removes whitespace and byte order marks from both ends.
-pub(crate) fn trim(text: &str) -> &str {
-    text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
-}
-
-/// Normalizes a keyword or a number: trims it, lowercases it and removes `_` between digits.
-pub(crate) fn normalize(text: &str) -> String {
-    let text = trim(text);
-    let is_digit = |c: char| c.is_ascii_digit();
-    let is_kept = |&(at, c): &(usize, char)| {
-        c != '_' || !text[..at].ends_with(is_digit) || !text[at + 1..].starts_with(is_digit)
-    };
-    text.char_indices().filter(is_kept).map(|(_, c)| c.to_ascii_lowercase()).collect()
-}
-
-/// Whether a number has whitespace inside. Unit parsers would read `1 5s` as 15 seconds.
-pub(crate) fn has_split_number(text: &str) -> bool {
-    let is_digit = |c: char| c.is_ascii_digit();
-    let mut neighbours = text.split_whitespace().zip(text.split_whitespace().skip(1));
-    neighbours.any(|(left, right)| left.ends_with(is_digit) && right.starts_with(is_digit))
 }
 
 /// Splits a list at commas and line ends. Skips comments and empty items.

@@ -60,19 +60,45 @@ mod tests {
 
     #[test]
     fn files_as_editors_save_them_give_the_same_records() {
-        for input in ["a b\nc\n", "\u{feff}a b\r\n\r\nc", "\na b\n\n\nc\r\n\n", "a b\r\rc\n"] {
+        for input in [
+            "a b\nc\n",
+            "\u{feff}a b\r\n\r\nc",
+            "\na b\n\n\nc\r\n\n",
+            "a b\r\rc\n",
+            "a b\n\u{feff}c",
+        ] {
             assert_eq!(records(input.as_bytes(), Separator::Line).expect(input), ["a b", "c"]);
         }
         assert_eq!(records(b"a\r\n\0b\0", Separator::Byte(0)).expect("valid"), ["a\r\n", "b"]);
-        for (input, cause) in [
-            (&b"\xff\xfea\0\n\0"[..], "UTF-16"),
-            (b"a\0\n\0b\0", "UTF-16"),
-            (b"\0a\0\r\0\n", "UTF-16"),
-            (&vec![b'x'; 2 << 20], "line 1"),
-        ] {
-            assert!(
-                records(input, Separator::Line).is_err_and(|it| it.to_string().contains(cause))
-            );
+        let too_long = records(&vec![b'x'; 2 << 20], Separator::Line);
+        assert!(too_long.is_err_and(|it| it.to_string().contains("line 1")));
+    }
+
+    #[test]
+    fn utf16_with_a_mark_is_text() {
+        for text in ["\u{feff}é b\r\n中\r\n", "\u{feff}é b\r中"] {
+            for bytes_of in [u16::to_le_bytes, u16::to_be_bytes] {
+                let input = Vec::from_iter(text.encode_utf16().flat_map(bytes_of));
+                assert_eq!(records(&input, Separator::Line).expect(text), ["é b", "中"]);
+            }
         }
+    }
+
+    #[test]
+    fn utf16_with_an_appended_line_of_bytes_is_refused() {
+        for appended in ["c.txt\n", "cd.txt\n", "c"] {
+            let input = [b"\xff\xfea\0\n\0", appended.as_bytes()].concat();
+            let mut lines = Records::new(&input[..], Separator::Line);
+            assert_eq!(lines.next().and_then(Result::ok), Some(b"a".into()));
+            assert!(lines.next().expect("an error").is_err(), "{appended}");
+        }
+    }
+
+    #[test]
+    fn a_short_first_line_does_not_wait_for_the_next() {
+        let (source, mut writer) = io::pipe().expect("a pipe");
+        io::Write::write_all(&mut writer, b"a\n").expect("it has room");
+        let first = Records::new(source, Separator::Line).next().expect("a line");
+        assert_eq!(first.expect("it is readable"), b"a");
     }
 }

@@ -10,9 +10,9 @@ use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
-use super::beside_member::reject_outdated_import;
+use super::etcd_files::two_stores_failure;
 use super::layout::holds_etcd_data;
-use super::replacement::{Reason, last_set_aside, reject_unfinished_replacement};
+use super::replacement::reject_unfinished_replacement;
 use crate::failure::{Failure, Kind};
 use crate::output::shell_quote;
 use crate::output::warn;
@@ -20,19 +20,12 @@ use crate::output::warn;
 /// Fails if the data folder holds data of etcd that was not imported.
 pub(crate) fn reject_unimported_data(settings: &Settings) -> Result<(), Failure> {
     let data = &settings.data;
-    reject_unfinished_replacement(data)?;
-    if has_store(data) && has_store(&nested(data)) {
-        return Err(Failure::new(
-            Kind::Removed,
-            format!("{} holds the data of two nodes", data.display()),
-        )
-        .hint("move either `member` or the files beside it out of the folder"));
-    }
+    reject_two_nodes(data)?;
     if !holds_etcd_data(data) {
         return Ok(());
     }
     if althing_node::has_data(data) {
-        return reject_outdated_import(data);
+        return Err(two_stores_failure(data));
     }
     let folder = shell_quote(&data.to_string_lossy());
     let members = settings.members.iter().map(|member| format!("{}={}", member.name, member.peer));
@@ -62,18 +55,20 @@ pub(crate) fn reject_unimported_data(settings: &Settings) -> Result<(), Failure>
              {hint}"
         ),
     };
-    // Who undoes a restore on a node beside `member` brings back only etcd's files.
-    let hint = match last_set_aside(data, Reason::Restore) {
-        Some(aside) => format!(
-            "to undo the restore, replace `member` with the one in {}, which has the later \
-             writes. Otherwise, {hint}",
-            aside.display()
-        ),
-        None => hint,
-    };
     Err(Failure::new(Kind::Other, format!("{} holds etcd's data", data.display()))
         .cause("it has not been imported, so this node would start with an empty store")
         .hint(hint))
+}
+
+/// Fails if the folder has a node in `member` and another beside it, or is between two nodes.
+pub(super) fn reject_two_nodes(data: &Path) -> Result<(), Failure> {
+    reject_unfinished_replacement(data)?;
+    if has_store(data) && has_store(&nested(data)) {
+        let message = format!("{} holds the data of two nodes", data.display());
+        return Err(Failure::new(Kind::Removed, message)
+            .hint("move either `member` or the files beside it out of the folder"));
+    }
+    Ok(())
 }
 
 /// Fails if this user can neither use the folder and its files nor create it. It changes nothing.

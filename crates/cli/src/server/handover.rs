@@ -6,7 +6,7 @@ use althing_etcd_file::{Database, Error, Position};
 use althing_node::backup::{Backup, MissingChange};
 use althing_node::data_folder::{has_store, nested};
 
-use super::beside_member::{CHOICE_HINT, NESTED_HINT, unreadable};
+use super::etcd_files::{CHOICE_HINT, NESTED_HINT, unreadable};
 use super::layout::{holds_etcd_data, replaced_clusters};
 use super::replacement::{LOCK_FILE, Reason, failure, replace_and_keep};
 use crate::failure::{Failure, Kind};

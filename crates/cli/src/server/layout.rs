@@ -1,7 +1,6 @@
 //! Keeps a node's files in `member/althing`, and other programs from starting empty on them.
 //!
-//! Released versions also put them directly into the data folder. Such a node moves by itself
-//! unless a released procedure could then delete it.
+//! A node whose files lie directly in the data folder moves there at its first start.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -10,17 +9,14 @@ use std::path::Path;
 
 use althing_node::Settings;
 use althing_node::backup::Backup;
-use althing_node::data_folder::{
-    self, Predecessors, has_cluster_identity, has_store, locate, nested,
-};
+use althing_node::data_folder::{self, Predecessors, has_store, locate, nested};
 
-use super::beside_member;
-use super::data_folder::is_root_in_foreign_folder;
-use super::replacement::{self, Reason, reject_unfinished_replacement, replace_data};
+use super::data_folder::{RIGHTS_HINT, is_root_in_foreign_folder, reject_two_nodes};
+use super::replacement::{self, Reason, replace_data};
 use crate::failure::{Failure, Kind};
 
-/// Released versions write an import or a restore there first.
-const RELEASED_DRAFT: &str = "restoring";
+/// The rest of an interrupted import or restore of a node beside `member`.
+const DRAFT_BESIDE_MEMBER: &str = "restoring";
 const GUARD_NOTE: &str = "This file keeps etcd from starting without Althing's data.\n";
 
 /// Points `node` to the place of its files. Call it after the checks of the folder.
@@ -30,56 +26,33 @@ pub(super) fn settle(node: &mut Settings) -> Result<(), Failure> {
         return Ok(());
     }
 
-    // The folder's owner could not use what root adds.
-    if has_store(&data) && is_root_in_foreign_folder(&data) {
-        return Ok(());
-    }
-
-    if moves_by_itself(&data)
-        && let Err(failure) = move_into_member(node)
-    {
-        // A move that has not begun leaves a whole node, which can serve.
-        if reject_unfinished_replacement(&data).is_err() {
-            return Err(failure);
-        }
-        let Failure { message, cause, .. } = failure;
-        tracing::warn!(cause, "the node stays beside `member`: {message}");
-    }
-
-    // The node itself reports a folder that it cannot write.
     if has_store(&data) {
-        let _ = beside_member::mark(&data).and_then(|()| keep_etcd_out(&data));
-        if beside_member::is_switched(&data) {
-            tracing::warn!(
-                "the node's files lie beside `member`, so scripts that copy or remove it miss \
-                 them; start `althing server etcd` once with --move-into-member when the switch is \
-                 final"
-            );
-        }
-        return Ok(());
+        move_into_member(node)?;
     }
     if !althing_node::has_data(&data) && node.join.is_empty() {
         reject_lost_import(&data)?;
     }
+    // The node itself reports a folder that it cannot write.
     let _ = create_private_folder(&nested(&data)).and_then(|()| keep_others_out(&data));
     node.data = nested(&data);
     Ok(())
 }
 
-/// Released versions advise to remove `member` after a switch. Until the cluster has an identity,
-/// a member may go back to a version that does not look into `member`.
-fn moves_by_itself(data: &Path) -> bool {
-    has_store(data) && !beside_member::is_switched(data) && has_cluster_identity(data)
-}
-
 /// Moves the files of a node that lie beside `member`, and sets etcd's aside.
 pub(crate) fn move_into_member(node: &Settings) -> Result<(), Failure> {
     let data = &node.data;
+    reject_two_nodes(data)?;
+    if is_root_in_foreign_folder(data) {
+        let message = format!("the node must move into {}", nested(data).display());
+        let cause = "the owner of the folder could not use the files that root adds";
+        return Err(Failure::new(Kind::Other, message).cause(cause).hint(RIGHTS_HINT));
+    }
+
     let is_alone = || Backup::of_stopped_node(data).is_ok_and(|backup| backup.members <= 1);
     // Afterwards, a node that was imported alone by mistake would look like a recovery.
     if node.expects_peers && node.members.len() == 1 && is_alone() {
         return Err(Failure::usage("the node is alone, and --initial-cluster lists other members")
-            .hint("start it without --move-into-member, or list only this member"));
+            .hint("list only this member, or import the same snapshot on all of them"));
     }
 
     // Links need no space, and the node is whole in both places until the move is decided.
@@ -120,7 +93,7 @@ pub(crate) fn replaced_clusters(data: &Path) -> Predecessors {
 /// A new cluster would hide that the imported keys are missing.
 fn reject_lost_import(data: &Path) -> Result<(), Failure> {
     let folder = data.display();
-    let drafts = [replacement::draft_folder(data), data.join(RELEASED_DRAFT)];
+    let drafts = [replacement::draft_folder(data), data.join(DRAFT_BESIDE_MEMBER)];
     if let Some(draft) = drafts.iter().find(|draft| draft.exists()) {
         return Err(Failure::new(Kind::Other, format!("a restore into {folder} has not finished"))
             .cause("this node would start with an empty store")
@@ -137,7 +110,7 @@ fn reject_lost_import(data: &Path) -> Result<(), Failure> {
         )))
 }
 
-/// Older versions of Althing take an empty `wal` for etcd's data, and stop.
+/// A program that does not know `member/althing` takes an empty `wal` for etcd's data, and stops.
 pub(super) fn keep_others_out(data: &Path) -> io::Result<()> {
     create_private_folder(&data.join("member/wal"))?;
     keep_etcd_out(data)

@@ -1,7 +1,7 @@
 //! Runs a node in this process. The commands that start one or fill its data folder share this.
 
-mod beside_member;
 mod data_folder;
+mod etcd_files;
 mod failure;
 mod handover;
 mod layout;
@@ -18,10 +18,10 @@ use althing_os::process::raise_file_limit;
 use althing_process::signals::Signals;
 use tokio::time::timeout;
 
-pub(crate) use self::beside_member::{link_log_of_restore, new_restore};
 pub(crate) use self::data_folder::{
     check_rights, reject_unimported_data, warn_about_foreign_owner,
 };
+pub(crate) use self::etcd_files::{link_log_of_restore, new_restore};
 pub(crate) use self::failure::node_failure;
 use self::failure::with_advice_without_quorum;
 pub(crate) use self::handover::Handover;

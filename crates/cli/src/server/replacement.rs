@@ -12,13 +12,12 @@ use std::time::SystemTime;
 use althing_etcd_file::Position;
 use althing_node::data_folder::{self, has_store, nested};
 
-use super::beside_member;
 use super::layout::{create_private_folder, is_empty_folder, keep_others_out};
 use crate::failure::{Failure, Kind};
 
 pub(super) const LOCK_FILE: &str = "lock";
-/// Version 0.2.0 writes it.
-const QUOTA_MARK: &str = "quota-follows-memory";
+/// The files that can lie with a node beside `member`, and that nothing reads.
+const LEFTOVERS: [&str; 3] = ["etcd-position.json", "member-is-marked", "quota-follows-memory"];
 /// Has the reason and the time, which name the folder for the old data.
 const TARGET_FILE: &str = "replaced";
 /// Tells whether etcd has run between the decision and a resumed replacement.
@@ -35,19 +34,17 @@ pub(crate) enum Reason {
     Force,
     /// The node's files go into `member`.
     Move,
-    /// A new member takes the node's place.
-    Wipe,
 }
 
 impl Reason {
-    const ALL: [Self; 5] = [Self::Import, Self::Restore, Self::Force, Self::Move, Self::Wipe];
+    const ALL: [Self; 4] = [Self::Import, Self::Restore, Self::Force, Self::Move];
 
     /// Returns why the node in `member` was put there, if that is recorded.
     pub(super) fn of_node(data: &Path) -> Option<Self> {
         Self::of_target(&fs::read_to_string(nested(data).join(TARGET_FILE)).ok()?)
     }
 
-    /// Released versions record only the time.
+    /// A stored target can have only the time.
     fn of_target(target: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|reason| target.starts_with(reason.name()))
     }
@@ -58,7 +55,6 @@ impl Reason {
             Self::Restore => "restore",
             Self::Force => "force",
             Self::Move => "move",
-            Self::Wipe => "wipe",
         }
     }
 }
@@ -202,7 +198,7 @@ fn swap(data: &Path) -> io::Result<Option<PathBuf>> {
     let has_node = [data, &nested(data), &nested(&aside)].into_iter().any(has_store);
     let node_goes_to = (has_node && !contains_node).then(|| nested(&aside));
     clear(&nested(data), node_goes_to.clone())?;
-    let records = beside_member::FILES.into_iter().chain([QUOTA_MARK, LOCK_FILE]);
+    let records = LEFTOVERS.into_iter().chain([LOCK_FILE]);
     for name in data_folder::files(data).into_iter().chain(records.map(str::to_owned)) {
         clear(&data.join(&name), node_goes_to.as_ref().map(|folder| folder.join(&name)))?;
     }

@@ -1,15 +1,7 @@
 //! Parses sizes such as `512MiB` and `2GiB`.
 
 use althing_node::client::WRITE_BYTES_CEILING;
-
-use crate::input;
-
-/// Reads a number with an optional unit. `G` is 10^9 and `Gi` is 2^30, in any letter case.
-pub(crate) fn parse(text: &str) -> Result<u64, String> {
-    let bytes = parse_size::parse_size(input::normalize(text)).ok();
-    let bytes = bytes.filter(|bytes| *bytes > 0 && !input::has_split_number(text));
-    bytes.ok_or_else(|| "expected a size such as 512MiB or 2GiB".to_owned())
-}
+pub(crate) use althing_text::quantities::parse_size as parse;
 
 /// Checks the value of `--max-request-bytes`.
 pub(crate) fn write_limit(bytes: u64) -> Result<usize, String> {

@@ -1,13 +1,11 @@
 //! Suggests a known key for a misspelled one.
 
+use althing_work::queue::operating::most_similar_name;
 use strsim::levenshtein;
 
 /// Returns the entry of `known` that is most similar to `word`, or `None` if none is similar.
 pub(super) fn suggest(word: &str, known: &[&'static str]) -> Option<&'static str> {
-    let word = word.to_lowercase().replace('_', "-");
-    let (distance, near) = known.iter().map(|known| (levenshtein(&word, known), *known)).min()?;
-    // A word that differs in more than half of its letters is not a typo.
-    (distance * 2 <= near.len().max(word.len())).then_some(near)
+    most_similar_name(&word.replace('_', "-"), known.iter().copied())
 }
 
 /// Returns whether `name` is probably meant as `known`: it has a typo, other separators, or more

@@ -39,11 +39,11 @@ fn only_administrative_calls_and_denials_are_audited() {
     let endpoint = cluster.servers[0].endpoint();
 
     for arguments in [
-        &["user", "add", "ann", "--no-password"][..],
+        &["server", "user", "add", "ann", "--no-password"][..],
         &["kv", "put", "a", "b"],
         &["kv", "get", "a"],
-        &["compact", "2"],
-        &["snapshot", "save", &folder.path().join("backup").display().to_string()],
+        &["server", "compact", "2"],
+        &["server", "snapshot", "save", &folder.path().join("backup").display().to_string()],
     ] {
         let output = run_as(&endpoint, "root", "secret", arguments);
         assert_eq!(code(&output), Some(0), "{arguments:?}: {output:?}");

@@ -64,12 +64,12 @@ fn a_member_that_lost_its_data_must_rejoin_as_a_new_member() {
     }
     assert!(!is_initialized(&cluster.servers[2]));
 
-    prints(&cluster.endpoints(), &["member", "remove", "n3"]);
+    prints(&cluster.endpoints(), &["server", "member", "remove", "n3"]);
     let removed = cluster.servers[2].run_until_exit();
     assert_eq!(code(&removed), Some(11), "{removed:?}");
     let newcomer = cluster.plan_joining_node("n3", &[]);
     let peer = format!("127.0.0.1:{}", cluster.servers[newcomer].peer);
-    prints(&cluster.endpoints(), &["member", "add", "n3", "--peer", &peer]);
+    prints(&cluster.endpoints(), &["server", "member", "add", "n3", "--peer", &peer]);
     cluster.servers[newcomer].start();
     cluster.servers[newcomer].wait_until_ready();
     assert!(prints(&cluster.endpoints(), &["kv", "get", "key"]).contains("value"));
@@ -103,8 +103,10 @@ fn members_that_lost_their_data_are_recognized_under_other_settings() {
             server.start();
         }
         cluster.servers.iter().for_each(Server::wait_until_ready);
-        let has_all =
-            || prints(&cluster.endpoints(), &["member", "list"]).matches("http://").count() == 6;
+        let has_all = || {
+            prints(&cluster.endpoints(), &["server", "member", "list"]).matches("http://").count()
+                == 6
+        };
         wait_until("all members have published their addresses", has_all);
         cluster.servers[1..].iter_mut().for_each(Server::kill);
         let start = |(server, arguments): (&Server, Vec<String>)| {
@@ -244,11 +246,11 @@ fn later_members_detect_that_the_sole_initial_member_lost_its_data() {
     for name in ["n2", "n3"] {
         let newcomer = cluster.plan_joining_node(name, &[]);
         let peer = format!("127.0.0.1:{}", cluster.servers[newcomer].peer);
-        prints(&cluster.endpoints(), &["member", "add", name, "--peer", &peer]);
+        prints(&cluster.endpoints(), &["server", "member", "add", name, "--peer", &peer]);
         cluster.servers[newcomer].start();
         cluster.servers[newcomer].wait_until_ready();
         wait_until("it votes", || {
-            !prints(&cluster.endpoints(), &["member", "list"]).contains("learner")
+            !prints(&cluster.endpoints(), &["server", "member", "list"]).contains("learner")
         });
     }
     // The peers can detect the loss only after they have saved its log position.

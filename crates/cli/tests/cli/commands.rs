@@ -160,12 +160,12 @@ fn writes_skip_an_unresponsive_endpoint(server: System) {
 }
 
 fn the_status_shows_every_node(server: System) {
-    let status = server.json(0, &["status"], b"");
+    let status = server.json(0, &["server", "status"], b"");
     let node = &status["nodes"][0];
     assert_eq!((&node["name"], &node["role"]), (&json!("n1"), &json!("leader")));
     assert_eq!(node["lag"], json!(0));
     assert_eq!(node["address"], json!(server.endpoint));
-    let table = server.run(&["status", "-o", "table"]).stdout;
+    let table = server.run(&["server", "status", "-o", "table"]).stdout;
     let table = String::from_utf8(table).expect("a table is text");
     let head: Vec<&str> = table.lines().next().unwrap_or_default().split_whitespace().collect();
     let columns = "NODE ROLE TERM COMMIT APPLIED LAG DB SIZE API ADDRESS";
@@ -174,7 +174,7 @@ fn the_status_shows_every_node(server: System) {
 
     // `status --watch` exits when its stdout is closed.
     let mut command = althing();
-    command.args(["--endpoints", &server.endpoint, "status", "--watch", "10ms"]);
+    command.args(["--endpoints", &server.endpoint, "server", "status", "--watch", "10ms"]);
     let mut watching = command.stdout(Stdio::piped()).spawn().expect("the binary starts");
     drop(watching.stdout.take());
     wait_until("the command exits", || watching.try_wait().expect("a child").is_some());
@@ -197,7 +197,7 @@ fn offline_commands_contact_no_server() {
 fn an_interrupted_computation_prints_its_partial_result() {
     use rustix::process::Signal;
     for (command, count, signal) in [
-        ("sim --jobs 1 --seeds 1..1000000000", "seeds", Signal::INT),
+        ("server sim --slots 1 --seeds 1..1000000000", "seeds", Signal::INT),
         ("txn simulate two-phase --seeds 1..1000000000", "seeds", Signal::TERM),
         ("ring plan --nodes a,b --add c --keys 1000000000", "keys", Signal::TERM),
     ] {

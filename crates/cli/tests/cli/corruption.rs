@@ -11,12 +11,12 @@ const OFTEN: [&str; 2] = ["--corrupt-check-time", "1s"];
 fn backup(file: &Path, value: &str) {
     let cluster = Cluster::start(1, &[]);
     prints(&cluster.endpoints(), &["kv", "put", "key", value]);
-    prints(&cluster.endpoints(), &["snapshot", "save", &file.display().to_string()]);
+    prints(&cluster.endpoints(), &["server", "snapshot", "save", &file.display().to_string()]);
 }
 
 fn restore(server: &Server, file: &Path) {
     let mut command = althing();
-    command.args(["snapshot", "restore"]).arg(file).args(&server.arguments()[1..]);
+    command.args(["server", "snapshot", "restore"]).arg(file).args(&server.arguments()[1..]);
     let restored = command.output().expect("the binary starts");
     assert_eq!(code(&restored), Some(0), "{restored:?}");
 }
@@ -52,11 +52,11 @@ fn a_divergent_member_raises_an_alarm_that_stops_writes() {
         let put = run(&endpoints, &["kv", "put", "another", "value"], b"");
         String::from_utf8_lossy(&put.stderr).contains("corrupt cluster")
     });
-    let members = prints(&endpoints, &["member", "list", "-o", "json"]);
+    let members = prints(&endpoints, &["server", "member", "list", "-o", "json"]);
     let members: serde_json::Value = serde_json::from_str(&members).expect("JSON");
     let members = members["members"].as_array().expect("a list");
     let deviant = members.iter().find(|member| member["name"] == "n2").expect("it is a member");
-    let alarms = prints(&endpoints, &["alarm", "list"]);
+    let alarms = prints(&endpoints, &["server", "alarm", "list"]);
     assert_eq!(alarms.lines().count(), 1, "{alarms}");
     let id = deviant["id"].as_str().expect("text");
     assert!(alarms.contains(id) && alarms.to_lowercase().contains("corrupt"), "{id}: {alarms}");

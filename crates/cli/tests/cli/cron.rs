@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use althing_testbed::{clean_command, is_soak, program};
+use althing_testbed::is_soak;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -76,12 +76,12 @@ fn a_stop_waits_for_the_tick_and_a_failure_is_logged() {
     assert_eq!((code(&output), &output.stdout[..]), (Some(143), &b"report\n"[..]), "{output:?}");
     assert!(stderr(&output).contains("a tick has failed"), "{output:?}");
     assert_eq!(
-        site.json("cron --list")["schedules"][0]["outcome"],
+        site.json("cron list")["schedules"][0]["outcome"],
         "failed: exit status: 3: no paper"
     );
-    assert!(stderr(&site.feed("cron reprot --delete", "")).contains("`report`?"));
-    site.prints("cron report --delete");
-    assert_eq!(site.prints("cron --list"), "");
+    assert!(stderr(&site.feed("cron delete reprot", "")).contains("`report`?"));
+    site.prints("cron delete report");
+    assert_eq!(site.prints("cron list"), "");
 }
 
 #[test]
@@ -123,22 +123,4 @@ fn a_lost_record_is_logged_with_the_ticks_that_it_costs() {
     site.prints("cron delete a");
     holder.signal(Signal::TERM);
     process.wait_for_error("ticks that may not have run are skipped");
-}
-
-#[test]
-#[cfg(feature = "servers")]
-#[ignore = "needs althing-595b72c4, soak"]
-fn a_pause_is_refused_while_a_released_process_would_ignore_it() {
-    let site = Site::new();
-    let mut command = clean_command(program("althing-595b72c4"));
-    command.current_dir(site.path("")).env("ALTHING_ENGINE", "sqlite:engine.db");
-    command.args(["cron", "a", EVERY_SECOND, "--", "echo"]);
-    let mut released = Background::of(command);
-    released.line();
-    for line in ["cron pause a", "cron trigger a"] {
-        assert!(stderr(&site.feed(line, "")).contains("older release"), "{line}");
-    }
-    released.signal(Signal::TERM);
-    released.ended();
-    site.prints("cron pause a");
 }

@@ -23,7 +23,7 @@ impl Dev {
         let started = Instant::now();
         let mut process = Process::spawn(
             althing()
-                .args(["dev", "--ports", "random", "-o", "json"])
+                .args(["server", "dev", "--ports", "random", "-o", "json"])
                 .args(arguments)
                 .stdout(Stdio::piped()),
         );
@@ -142,7 +142,7 @@ fn kept_data_is_there_after_a_restart_on_other_ports() {
     assert_eq!(second.interrupt(), Some(0));
 
     let other = althing()
-        .args(["dev", "--data", &data, "--nodes", "3", "--ports", "random"])
+        .args(["server", "dev", "--data", &data, "--nodes", "3", "--ports", "random"])
         .output()
         .expect("the process runs");
     assert_eq!(other.status.code(), Some(1), "the folder belongs to another cluster: {other:?}");
@@ -157,7 +157,7 @@ fn a_multi_paxos_cluster_restarts_only_as_multi_paxos() {
     put(dev.ports()[1], "kept", "yes");
     assert_eq!(dev.interrupt(), Some(0));
     let other = althing()
-        .args(["dev", "--data", &data, "--ports", "random"])
+        .args(["server", "dev", "--data", &data, "--ports", "random"])
         .output()
         .expect("the process runs");
     let stderr = String::from_utf8_lossy(&other.stderr);
@@ -187,7 +187,7 @@ fn a_tls_cluster_prints_its_client_certificates() {
     };
     assert!(run(&[&["kv", "put", "a", "b"], &flat(&flags)[..]].concat()).status.success());
     assert!(!run(&["kv", "get", "a"]).status.success());
-    let status = run(&[&["status", "-o", "raw"], &flat(&flags)[..]].concat());
+    let status = run(&[&["server", "status", "-o", "raw"], &flat(&flags)[..]].concat());
     assert_eq!(String::from_utf8_lossy(&status.stdout).matches("follower").count(), 2);
     assert_eq!(dev.interrupt(), Some(0));
 }

@@ -250,9 +250,9 @@ fn etcds_folder_is_refused_until_althings_data_is_beside_it() {
     };
     let backup = folder.join("backup").display().to_string();
     at(source, "kv put key kept");
-    at(source, &format!("snapshot save {backup}"));
+    at(source, &format!("server snapshot save {backup}"));
     fs::remove_dir_all(&target.data).expect("the test owns it");
-    at(source, &format!("snapshot restore {backup} --data {data} --cluster-token other"));
+    at(source, &format!("server snapshot restore {backup} --data {data} --cluster-token other"));
     let stale = "--name a --initial-cluster-state existing --initial-cluster b=http://127.0.0.1:1";
     let _target = start(folder, althing_etcd(target, stale));
     assert!(at(target, "kv get key").contains("kept"));
@@ -267,7 +267,7 @@ fn tls_follows_the_scheme_and_etcds_restrictions() {
     let member = Member::new("n1", folder.path());
     let pki = folder.path().display();
     for kind in ["authority", "node n1", "client root"] {
-        run(althing(), &format!("certificate {kind} --folder {pki}")).expect(kind);
+        run(althing(), &format!("server certificate {kind} --folder {pki}")).expect(kind);
     }
     let secure = format!("https://localhost:{}", free_port());
     let plain = member.endpoint();
@@ -319,7 +319,7 @@ fn unix_sockets_and_https_metrics_work_as_in_etcd() {
     };
     let ours = Path::new(env!("CARGO_BIN_EXE_althing"));
     for kind in ["authority", "node n1", "client app"] {
-        run(inside(ours, "certificate"), &format!("{kind} --folder .")).expect(kind);
+        run(inside(ours, "server certificate"), &format!("{kind} --folder .")).expect(kind);
     }
     let absolute = folder.path().join("etcd.sock");
     let plain = format!("unix://{}", absolute.display());
@@ -409,16 +409,15 @@ fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
         inside(althing(), &format!("etcd --check {cluster} {}", files("peer-", name)))
     };
     get("ca").expect("the CA file has it");
-    let import = |name| inside(althing(), &format!("import {url} --dry-run {}", login(name)));
+    let import =
+        |name| inside(althing(), &format!("server import {url} --dry-run {}", login(name)));
     let summary = import("ca").expect("the command accepts it too");
     let bytes = summary.lines().find_map(|line| line.strip_prefix("bytes\t")?.parse::<u64>().ok());
     assert!(bytes > Some(0), "{summary}");
     // OpenSSL 3.2 and later write version 1 only on request.
     let version_1 = |flag| {
-        inside(
-            clean_command("openssl"),
-            &format!("req -x509 {flag} -config /dev/null {} -out old.crt", key("old")),
-        )
+        let words = format!("req -x509 {flag} -config /dev/null {} -out old.crt", key("old"));
+        inside(clean_command("openssl"), &words)
     };
     version_1("-x509v1").or_else(|_| version_1("")).expect("a certificate");
     assert!(import("old").is_err_and(|it| it.contains("--cert needs X.509 version 3")));
@@ -426,7 +425,7 @@ fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
     assert!(check("ca", "127.0.0.2").is_err_and(|it| it.contains("for another host")));
     // After an import, the members dial the addresses of the data folder.
     let stored = "--name a --data a.etcd --initial-cluster a=127.0.0.2:1,b=127.0.0.1:2";
-    inside(althing(), &format!("import {url} {} {stored}", login("ca"))).expect("imported");
+    inside(althing(), &format!("server import {url} {} {stored}", login("ca"))).expect("imported");
     assert!(check("ca", "127.0.0.1").is_err_and(|it| it.contains("for another host")));
     fs::remove_dir_all(folder.path().join("a.etcd")).expect("the test owns it");
     assert!(check("missing", "127.0.0.1").is_err_and(|it| it.contains("cannot read")));
@@ -452,7 +451,7 @@ fn a_config_file_means_the_same_to_etcd_and_althing() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let pki = folder.path().display();
     for kind in ["authority", "node n1", "client app"] {
-        run(althing(), &format!("certificate {kind} --folder {pki}")).expect(kind);
+        run(althing(), &format!("server certificate {kind} --folder {pki}")).expect(kind);
     }
     let mut ours = althing();
     ours.arg("etcd");

@@ -1,23 +1,21 @@
-//! Many consumers of one group on etcd and Althing, and those of the releases.
+//! Many consumers of one group on etcd and Althing.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use althing::queue::engine::{
-    Claimed, ConsumerSettings, GroupName, Listing, Message, MessageQueues, Outcome, Stage,
-    Subscription,
+    Claimed, ConsumerSettings, GroupName, Listing, Message, MessageQueues, Outcome, Subscription,
 };
 use althing_conformance::TEST_TIMEOUT;
 use althing_etcd_api::etcdserverpb::kv_client::KvClient;
 use althing_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use althing_etcd_api::etcdserverpb::{PutRequest, RangeRequest, StatusRequest};
-use althing_testbed::{clean_command, program};
+use althing_testbed::program;
 use futures_util::future::join_all;
-use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
 use crate::etcd_engine::connect;
-use crate::support::{Background, System, code, eventually, feed};
+use crate::support::System;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const ROOT: &str = "\u{1}queue/mail/default/";
@@ -134,7 +132,7 @@ async fn work_in_a_crowd(system: System) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_journal_of_a_release_keeps_its_attempts_and_its_totals() {
+async fn a_journal_of_format_1_keeps_its_attempts_and_its_totals() {
     let site = Site::with_messages(System::althing(), 40).await;
     let slots = site.read("waiting/").await;
     let line = |index: usize, claim: &str| format!("\n{} {claim}", slots[index].0);
@@ -153,42 +151,5 @@ async fn the_journal_of_a_release_keeps_its_attempts_and_its_totals() {
     consumer.close().await;
     let counts = site.queues.counts(&site.group).await.expect("it answers").expect("it exists");
     assert_eq!((counts.done, counts.dead, counts.unfinished()), (39, 1, 0));
-    assert_eq!(site.read("head").await[0].1, format!("{:x}.0", 39), "a release can read it");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[cfg(feature = "servers")]
-#[ignore = "needs althing-53f0baca, soak"]
-async fn a_released_consumer_works_before_and_after_a_new_one() {
-    let site = Site::with_messages(System::althing(), 12).await;
-    let released = |line: &str| {
-        let mut command = clean_command(program("althing-53f0baca"));
-        command.args(["--endpoints", &site.system.endpoint]).args(line.split(' '));
-        command
-    };
-    let works = |line| code(&feed(&mut released(line), b"")) == Some(0);
-    let leased = async || {
-        site.queues.counts(&site.group).await.expect("it answers").expect("it exists").leased
-    };
-
-    let older = Background::of(released("queue run mail --slots 12 --lease 5s -- sleep 60"));
-    eventually("it holds them", async || leased().await == 12).await;
-    let consumer = site.consumer().await;
-    let refusal = consumer.claim(1, Duration::ZERO).await.expect_err("an older one works");
-    assert!(refusal.to_string().contains("stop all older workers"), "{refusal}");
-    let peeked = site.queues.peek(&site.group, Stage::Leased, None, 100).await;
-    assert_eq!(peeked.expect("it answers").len(), 12);
-
-    older.signal(Signal::KILL);
-    eventually("its lease ends", async || leased().await == 0).await;
-    let claimed = claim(&*consumer, 100).await;
-    assert_eq!(Vec::from_iter(claimed.iter().map(|it| it.attempt)), [2; 12]);
-    assert!(works("queue send mail new"));
-    for line in ["queue list mail", "queue peek mail", "queue receive mail"] {
-        assert!(!works(line), "{line}");
-    }
-
-    finish(&*consumer, &claimed).await;
-    consumer.close().await;
-    assert_eq!(feed(&mut released("queue receive mail"), b"").stdout.trim_ascii(), b"new");
+    assert_eq!(site.read("head").await[0].1, "0.0.held");
 }

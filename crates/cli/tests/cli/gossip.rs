@@ -24,7 +24,7 @@ fn join(site: &Site, options: &str) -> (Background, String) {
 /// Waits until a node lists these names, states and tags.
 fn wait_for(site: &Site, options: &str, expected: &str) {
     wait_until(expected, || {
-        let listed = site.feed(&format!("gossip members --all --seed {options}"), "").stdout;
+        let listed = site.feed(&format!("gossip list --all --seed {options}"), "").stdout;
         let row = |line: &str| {
             let cells = Vec::from_iter(line.split('\t'));
             [cells[0], cells[2], cells[3]].join(" ").trim().to_owned()
@@ -48,7 +48,7 @@ fn nodes_join_change_tags_fail_return_and_leave() {
     let changed = site.json(&format!("gossip tag --seed {at_b} role=db,a=b --unset old"));
     assert_eq!(changed["tags"], json!({ "role": "db,a=b" }));
     wait_for(&site, &at_c, "a alive role=web, b alive role=db,a=b, c alive");
-    let web = site.json(&format!("gossip members --seed 127.0.0.1:1,{seed} --tag role=web"));
+    let web = site.json(&format!("gossip list --seed 127.0.0.1:1,{seed} --tag role=web"));
     assert_eq!(web["members"].as_array().map(Vec::len), Some(1));
     assert!(web["members"][0]["age_seconds"].as_f64() > changed["age_seconds"].as_f64());
 
@@ -60,7 +60,7 @@ fn nodes_join_change_tags_fail_return_and_leave() {
     assert_eq!(c.ended().0, Some(0));
     b.signal(Signal::KILL);
     wait_for(&site, &seed, "a alive role=web, b failed role=db,a=b, c left");
-    assert_eq!(site.prints(&format!("gossip members --seed {seed}")).lines().count(), 1);
+    assert_eq!(site.prints(&format!("gossip list --seed {seed}")).lines().count(), 1);
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn keys_rotate_while_the_nodes_run_and_strangers_change_nothing() {
         let _ = stream.write_all(&garbage);
     }
     a.wait_for_error("ignoring 127.0.0.1");
-    for line in ["members --key-file old", "tag x=1", "join --listen 127.0.0.1:0 --key-file old"] {
+    for line in ["list --key-file old", "tag x=1", "join --listen 127.0.0.1:0 --key-file old"] {
         let output = site.feed(&format!("gossip {line} --seed {seed}"), "");
         assert!(code(&output) == Some(8) && !stderr(&output).contains(OLD), "{line}: {output:?}");
     }
@@ -131,7 +131,7 @@ fn a_setting_that_cannot_work_is_refused() {
         (&format!("join --listen {seed}"), "cannot listen"),
         (&format!("join --listen 127.0.0.1:0 --advertise {seed}"), "another program answers"),
         ("join --listen 127.0.0.1:0 --advertise [::1]:1", "different IP versions"),
-        (&format!("members --seed {seed} --key-file {OLD}"), "cannot read the key file"),
+        (&format!("list --seed {seed} --key-file {OLD}"), "cannot read the key file"),
         (&format!("tag --seed {seed} more={}", "x".repeat(200)), "the limit is 512"),
     ] {
         let output = site.feed(&format!("gossip {line}"), "");

@@ -30,7 +30,7 @@ fn a_dry_run_counts_and_changes_nothing() {
         "queue send mail a",
         "queue send mail b --delay 1h",
         "run later --detach -- true ::: a b c",
-        "lease grant 1h --id 7",
+        "server lease grant 1h --id 7",
         "kv put key value --lease 7",
     ] {
         site.prints(&on_cluster(line));
@@ -43,7 +43,7 @@ fn a_dry_run_counts_and_changes_nothing() {
             ("queue delete mail", 2),
             ("job cancel later", 3),
             ("job delete later", 3),
-            ("lease delete 7", 1),
+            ("server lease delete 7", 1),
             ("kv delete key", 1),
         ] {
             let plan = site.json(&on_cluster(&format!("{line} --dry-run")));
@@ -52,7 +52,7 @@ fn a_dry_run_counts_and_changes_nothing() {
     }
     let logged = stderr(&site.feed(&on_cluster("kv delete key --dry-run"), ""));
     assert!(logged.starts_with("key\nwould delete 1 key\n"), "{logged}");
-    site.prints(&on_cluster("compact --keep 0 --dry-run"));
+    site.prints(&on_cluster("server compact --keep 0 --dry-run"));
     assert_eq!(site.prints(&on_cluster("kv get key --revision 1 --count-only")), "0\n");
 }
 
@@ -127,7 +127,12 @@ fn a_word_of_another_tool_leads_to_the_command_that_it_means() {
         ("work list", "worker list"),
         ("server start", "server serve"),
         ("server member rm n1", "server member delete"),
-        ("member rm n1", "member delete"),
+        ("member list", "server member"),
+        ("jobs results demo", "job"),
+        ("queue dead mail", "queue failed"),
+        ("server member lead n1", "server member move-leader"),
+        ("cron --list", "cron list"),
+        ("cron report --delete", "cron delete NAME"),
         ("lock release a", "lock show NAME"),
         ("cron add a @daily -- true", "cron NAME EXPRESSION -- COMMAND"),
         ("elect list", "lock list --kind election"),

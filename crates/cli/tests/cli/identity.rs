@@ -1,7 +1,5 @@
 //! Clusters with equal names and tokens tell each other apart by their identities.
 
-use althing_testbed::{clean_command, program};
-
 use crate::support::{Cluster, Server, althing, prints, wait_until};
 
 const MISMATCH: &str = "cluster identity mismatch";
@@ -67,43 +65,9 @@ fn twin_clusters_do_not_harm_each_other() {
 }
 
 #[test]
-#[cfg(feature = "servers")]
-#[ignore = "needs althing-595b72c4, soak"]
-fn a_twin_of_a_released_version_is_not_harmed() {
-    let release = program("althing-595b72c4");
-    let mut production = Cluster::plan(3, &[]);
-    production.servers.iter_mut().for_each(|server| server.start_with(clean_command(&release)));
-    production.servers.iter().for_each(Server::wait_until_ready);
-    let mut staging = Cluster::start(3, &[]);
-    fill(&production, "production", 1);
-    fill(&staging, "staging", 10);
-    wait_until("it saves the log positions", || {
-        staging.servers[2].files().join("holdings").exists()
-    });
-    take_address(&mut staging, &mut production);
-    assert_serves(&production.servers[..2], "production");
-    assert_serves(&staging.servers, "staging");
-}
-
-#[test]
 fn a_survivor_keeps_its_data_beside_a_new_majority() {
-    let cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start(3, &[]);
     common_identity(&cluster);
-    survive(cluster);
-}
-
-#[test]
-#[cfg(feature = "servers")]
-#[ignore = "needs althing-595b72c4, soak"]
-fn a_survivor_of_a_released_version_keeps_its_data() {
-    let release = program("althing-595b72c4");
-    let mut cluster = Cluster::plan(3, &[]);
-    cluster.servers.iter_mut().for_each(|server| server.start_with(clean_command(&release)));
-    cluster.servers.iter().for_each(Server::wait_until_ready);
-    survive(cluster);
-}
-
-fn survive(mut cluster: Cluster) {
     fill(&cluster, "old", 2);
     assert_serves(&cluster.servers, "old");
     cluster.servers.iter_mut().for_each(Server::kill);
@@ -122,9 +86,9 @@ fn survive(mut cluster: Cluster) {
     cluster.servers[2].kill();
     let data = cluster.servers[2].data.display().to_string();
     let file = format!("{data}.db");
-    let saved = althing().args(["snapshot", "save", &file, "--data", &data]).output();
+    let saved = althing().args(["server", "snapshot", "save", &file, "--data", &data]).output();
     assert!(saved.as_ref().is_ok_and(|output| output.status.success()), "{saved:?}");
-    assert_serves(&restore(&["snapshot", "restore", &file]).servers, "old");
+    assert_serves(&restore(&["server", "snapshot", "restore", &file]).servers, "old");
 }
 
 #[test]
@@ -132,9 +96,9 @@ fn each_restore_and_import_starts_a_new_identity() {
     let original = Cluster::start(1, &[]);
     let mut seen = vec![common_identity(&original)];
     let file = original.servers[0].data.with_extension("db").display().to_string();
-    prints(&original.endpoints(), &["snapshot", "save", &file]);
-    let restoring = ["snapshot", "restore", &file];
-    for command in [&restoring[..], &restoring, &["import", &file]] {
+    prints(&original.endpoints(), &["server", "snapshot", "save", &file]);
+    let restoring = ["server", "snapshot", "restore", &file];
+    for command in [&restoring[..], &restoring, &["server", "import", &file]] {
         let identity = common_identity(&restore(command));
         assert!(!seen.contains(&identity), "{command:?}");
         seen.push(identity);

@@ -81,7 +81,7 @@ async fn move_here_and_back(tools: Tools, keys: usize) {
     let last = Contents::of(&here).await;
     tools.etcdctl(&here, &[ROOT, "snapshot", "save", &path("back.db")]);
     drop(followed);
-    let status = succeeds(althing().args(["snapshot", "status", &path("back.db")]));
+    let status = succeeds(althing().args(["server", "snapshot", "status", &path("back.db")]));
     assert!(stderr(&status).ends_with("in etcd: newcomer\n"), "{status:?}");
     let (back, _etcd) =
         tools.restore_etcd(&path("back.db"), Member::new("back", folder.path()), &[]);
@@ -150,7 +150,8 @@ fn a_crashed_folder_is_refused_whatever_change_its_database_lacks() {
             assert_eq!(response.expect("a response").0, 200);
         };
         let status = || {
-            let output = althing().args(["snapshot", "status"]).arg(&member.data).output();
+            let output =
+                althing().args(["server", "snapshot", "status"]).arg(&member.data).output();
             output.expect("the binary starts")
         };
         grant(1);
@@ -232,7 +233,7 @@ fn a_snapshot_without_its_hash_needs_skip_hash_check() {
         for words in ["import", "snapshot restore", "snapshot status"] {
             let mut command = althing();
             let here = tempfile::tempdir().expect("a folder");
-            command.current_dir(&here).args(words.split(' ')).arg(&file);
+            command.current_dir(&here).arg("server").args(words.split(' ')).arg(&file);
             let refused = command.output().expect("the binary starts");
             assert!(code(&refused) == Some(1) && stderr(&refused).contains(reason), "{refused:?}");
             let forced = succeeds(command.arg("--skip-hash-check"));
@@ -256,13 +257,16 @@ fn a_packed_snapshot_is_imported_if_it_is_whole_and_alone() {
         succeeds(clean_command(&jar).current_dir(&folder).args(words.split(' ')));
     }
     succeeds(clean_command("gzip").arg(path("db")));
-    is_refused(althing().args(["snapshot", "status", &path("two.zip")]), "it holds 2 files");
+    is_refused(
+        althing().args(["server", "snapshot", "status", &path("two.zip")]),
+        "it holds 2 files",
+    );
     for file in ["one.zip", "db.gz"].map(path) {
         let copy = import_and_start(&file, 1);
         assert_eq!(tools.etcdctl(&copy.endpoints(), &["get", "key"]), "key\nvalue\n");
         let bytes = fs::read(&file).expect("readable");
         fs::write(&file, &bytes[..bytes.len() / 2]).expect("writable");
-        is_refused(althing().args(["snapshot", "status", &file]), "cannot unpack");
+        is_refused(althing().args(["server", "snapshot", "status", &file]), "cannot unpack");
     }
 }
 
@@ -347,7 +351,13 @@ fn a_rehearsal_beside_a_running_etcd_changes_nothing() {
         tools
             .script(&member.endpoint(), &["member add b --learner --peer-urls http://127.0.0.1:1"]);
         let mut alone = althing();
-        alone.args(["import", &format!("etcd://{}", member.endpoint()), "--dry-run", "--data"]);
+        alone.args([
+            "server",
+            "import",
+            &format!("etcd://{}", member.endpoint()),
+            "--dry-run",
+            "--data",
+        ]);
         is_refused(alone.arg(&member.data), "--initial-cluster is missing");
         assert_eq!(fs::read_dir(&member.data).expect("it exists").count(), 1, "only `member`");
         fs::write(member.data.join("notes"), "").expect("writable");
@@ -364,7 +374,13 @@ fn a_follower_logs_in_again_when_its_watch_reconnects() {
     let endpoint = member.endpoint();
     tools.script(&endpoint, &["user add root:a", "user grant-role root root", "auth enable"]);
     let mut command = althing();
-    command.args(["import", &format!("etcd://{endpoint}"), "--user=root", "--timeout=60s"]);
+    command.args([
+        "server",
+        "import",
+        &format!("etcd://{endpoint}"),
+        "--user=root",
+        "--timeout=60s",
+    ]);
     command.env("ALTHING_PASSWORD", "a").arg("--follow").arg(folder.path().join("followed"));
     let mut import = Node::new(folder.path(), "import", String::new(), command);
     import.start();
@@ -383,7 +399,7 @@ fn a_follower_logs_in_again_when_its_watch_reconnects() {
 
 #[test]
 #[ignore = "needs etcd, etcd-3.5, etcd-3.7, etcdctl"]
-fn a_released_import_serves_etcds_later_writes_or_stops() {
+fn a_node_beside_etcds_data_starts_only_after_a_choice() {
     for tools in Tools::of_each_version() {
         let mut cluster = Cluster::plan(1, &[]);
         let folder = cluster.servers[0].data.parent().expect("it has a parent").to_owned();
@@ -409,14 +425,11 @@ fn a_released_import_serves_etcds_later_writes_or_stops() {
         };
         succeeds(&mut import(&file, &cluster, 0));
         lay_out_as_released(&member);
-        go_back(&["get key"]);
-        serves(&mut cluster, "first");
-
         go_back(&["put key second"]);
         let mut serve = althing();
         serve.args(cluster.servers[0].arguments());
         for command in [serve, althing_as_etcd(&cluster.servers[0], &cluster.servers[..1])] {
-            refuses_to_start(&member, command, 11, "after the import");
+            refuses_to_start(&member, command, 11, "--move-into-member");
         }
         is_refused(&mut import(&data, &cluster, 0), "every file beside `member`");
         for entry in fs::read_dir(&member.data).expect("it exists").flatten() {
@@ -427,12 +440,8 @@ fn a_released_import_serves_etcds_later_writes_or_stops() {
         is_refused(&mut import(&file, &cluster, 0), "older than etcd's data");
         succeeds(&mut import(&data, &cluster, 0));
         lay_out_as_released(&member);
+        fs::remove_dir_all(member.data.join("member")).expect("the test owns it");
         serves(&mut cluster, "second");
-
-        // Earlier versions kept no record.
-        fs::remove_file(member.data.join("etcd-position.json")).expect("it exists");
-        serves(&mut cluster, "second");
-        assert!(cluster.servers[0].log().contains("cannot tell whether etcd has run"));
     }
 }
 
@@ -452,24 +461,13 @@ fn only_althing_etcd_adopts_a_restored_member_folder() {
             fs::rename(restored.join("member"), data.join("member")).expect("the test owns it");
             fs::remove_dir_all(restored).expect("the test owns it");
         };
-        let mut in_place = Cluster::plan(1, &[]);
-        restore_member(&in_place.servers[0].data);
-        succeeds(&mut import(&file, &in_place, 0));
-        lay_out_as_released(&in_place.servers[0]);
-        in_place.start_all();
-        // Only the mark tells the last restore from the one that was imported.
-        for cluster in [&mut native, &mut import_and_start(&file, 1), &mut in_place] {
+        for cluster in [&mut native, &mut import_and_start(&file, 1)] {
             tools.script(&cluster.endpoints(), &["put key 2"]);
-            crate::identity::common_identity(cluster);
             cluster.servers[0].kill();
             let server = &cluster.servers[0];
-            // Otherwise the restore would replace the node's files too.
-            if server.files().exists() {
-                lay_out_as_released(server);
-            }
             restore_member(&server.data);
             let command = althing_as_etcd(server, &cluster.servers);
-            assert_eq!(server.run_until_exit().status.code(), Some(11));
+            assert!(!server.run_until_exit().status.success());
             let mut node = server.node(command);
             node.start();
             server.wait_until_ready();
@@ -492,7 +490,8 @@ fn root_adds_nothing_to_the_released_folder_of_another_user() {
     let data = cluster.servers[0].data.clone();
     std::os::unix::fs::chown(&data, Some(1), None).expect("root may");
 
-    cluster.start_all();
+    let refusal = stderr(&cluster.servers[0].run_until_exit());
+    assert!(refusal.contains("as the user of the service"), "{refusal}");
     assert!(!data.join("member").exists());
 }
 
@@ -520,7 +519,12 @@ fn members_that_are_imported_one_by_one_do_not_become_separate_clusters() {
 
     let alone = |words: &str, member: &Member| {
         let mut command = althing();
-        command.args(words.split(' ')).args([&file, "--name", &member.name, "--data"]);
+        command.arg("server").args(words.split(' ')).args([
+            &file,
+            "--name",
+            &member.name,
+            "--data",
+        ]);
         command.arg(&member.data);
         command
     };
@@ -601,7 +605,8 @@ fn a_source_is_imported_beside_etcds_data_only_if_it_holds_every_change() {
         stop(&mut etcd);
         let check = |source: &str, is_whole: bool, case: &str| {
             let mut import = althing();
-            let output = import.args(["import", source, "--data"]).arg(&member.data).output();
+            let output =
+                import.args(["server", "import", source, "--data"]).arg(&member.data).output();
             let output = output.expect("the binary starts");
             let etcd = tools.etcd.display();
             assert_eq!(output.status.success(), is_whole, "{case} on {etcd}: {output:?}");
@@ -711,7 +716,13 @@ async fn put_keys(channel: &Channel, count: usize, round: usize) -> i64 {
 /// Follows etcd into the file `followed` while keys, leases, a password and the compaction change.
 async fn follow_while_changing(tools: &Tools, endpoint: &str, folder: &TempDir) {
     let mut command = althing();
-    command.args(["import", &format!("etcd://{endpoint}"), "--user=root", "--timeout=60s"]);
+    command.args([
+        "server",
+        "import",
+        &format!("etcd://{endpoint}"),
+        "--user=root",
+        "--timeout=60s",
+    ]);
     command.env("ALTHING_PASSWORD", "root password");
     command.arg("--follow").arg(folder.path().join("followed"));
     let mut import = Node::new(folder.path(), "import", String::new(), command);
@@ -854,7 +865,7 @@ async fn connect(endpoint: &str, user: Option<&str>) -> Channel {
 
 fn import(source: &str, cluster: &Cluster, server: usize) -> Command {
     let mut command = althing();
-    command.args(["import", source]).args(&cluster.servers[server].arguments()[1..]);
+    command.args(["server", "import", source]).args(&cluster.servers[server].arguments()[1..]);
     command
 }
 

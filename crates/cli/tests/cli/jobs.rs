@@ -116,7 +116,7 @@ fn an_input_arrives_as_data_or_nothing_runs() {
     let output = run.output().expect("it starts");
     assert!(producer.wait().expect("it is a child").success());
     assert_eq!((code(&output), &output.stdout[..]), (Some(1), &b"1\n"[..]), "{output:?}");
-    assert!(site.prints("jobs failed late").contains("no number") && !site.path("ran").exists());
+    assert!(site.prints("job failed late").contains("no number") && !site.path("ran").exists());
 }
 
 #[test]
@@ -143,13 +143,13 @@ fn a_run_fails_if_it_cannot_print_a_result_for_each_input() {
     site.prints("run purged --detach -- echo ::: a b");
     let queue = site.prints("queue list");
     site.prints(&format!("queue purge {} --force", queue.split('\t').next().expect("a queue")));
-    site.feed("run expired --keep 1ms -- echo ::: a", "");
+    site.feed("run expired --retention 1ms -- echo ::: a", "");
     // The worker for a further input deletes the expired result.
-    site.feed("run expired --keep 1ms -- echo ::: a b", "");
+    site.feed("run expired --retention 1ms -- echo ::: a b", "");
     for (line, cause) in [
         ("run purged -- echo ::: a b", "no result for 2 of its 2 inputs"),
-        ("jobs results purged --follow", "no result for 2 of its 2 inputs"),
-        ("run expired --keep 1ms -- echo ::: a b", "results have expired"),
+        ("job results purged --follow", "no result for 2 of its 2 inputs"),
+        ("run expired --retention 1ms -- echo ::: a b", "results have expired"),
     ] {
         let output = site.feed(line, "");
         let has_cause = String::from_utf8_lossy(&output.stderr).contains(cause);
@@ -162,8 +162,8 @@ fn a_reader_fails_if_its_job_is_replaced() {
     let site = Site::new();
     for line in [
         "run old --replace -- seq ::: 300000 300001",
-        "jobs results old --follow",
-        "jobs results old",
+        "job results old --follow",
+        "job results old",
     ] {
         site.prints("run old --replace -- seq ::: 300000 300001");
         let mut reader = site.command(line, "");
@@ -189,7 +189,7 @@ fn a_run_fails_if_a_retry_or_another_task_has_replaced_a_result() {
     let mut run = Background::of(command);
     run.wait_for_error("task 1 (1) failed");
     std::fs::write(site.path("fixed"), "").expect("writable");
-    site.prints("jobs retry late");
+    site.prints("job retry late");
     std::fs::write(site.path("go"), "").expect("writable");
     let (exit, message) = run.ended();
     assert!(exit == Some(1) && message.contains("was retried"), "{message}");
@@ -212,18 +212,18 @@ fn failed_tasks_are_listed_and_retried_and_a_halt_stops_the_rest() {
         site.run_script("run count -j 1 --machine m --halt soon,fail=1", script, "1\n2\n3\n4\n");
     assert_eq!((code(&halted), &halted.stdout[..]), (Some(1), &b"1\n"[..]), "{halted:?}");
     assert_eq!(code(&site.run_script("run count", script, "other")), Some(2));
-    assert_eq!(site.prints("jobs"), "count\thalted\t1\t1\t0\t2\t0\n");
-    assert_eq!(site.prints("jobs retry count --dry-run"), "2\t2\tm\t1\texit status: 7: broken\n");
+    assert_eq!(site.prints("job"), "count\thalted\t1\t1\t0\t2\t0\n");
+    assert_eq!(site.prints("job retry count --dry-run"), "2\t2\tm\t1\texit status: 7: broken\n");
     assert_eq!(code(&site.feed("run next --after count -- echo ::: x", "")), Some(1));
     let last = site.feed("run last --after next -- echo ::: x", "");
     assert!(code(&last) == Some(1) && stderr(&last).contains("job `count`"), "{last:?}");
 
     site.run_script("run fix", "touch fixed; echo {}", "x");
-    assert_eq!(site.json("jobs retry count"), json!({ "retried": 1 }));
+    assert_eq!(site.json("job retry count"), json!({ "retried": 1 }));
     site.prints("work --only count --wait 100ms");
-    assert_eq!(site.prints("jobs results count --follow"), "1\n2\n3\n4\n");
-    site.prints("jobs delete count");
-    assert_eq!(code(&site.feed("jobs results count", "")), Some(3));
+    assert_eq!(site.prints("job results count --follow"), "1\n2\n3\n4\n");
+    site.prints("job delete count");
+    assert_eq!(code(&site.feed("job results count", "")), Some(3));
 
     assert_eq!(site.run_script("run daemon", "sleep 5 & echo {}", "x").stdout, b"x\n");
 }
@@ -246,18 +246,18 @@ fn a_worker_runs_only_what_it_allows_and_stops_its_commands() {
         "x",
     );
     assert_eq!(code(&site.feed("work --only stopped", "")), Some(143));
-    assert_eq!(site.prints("jobs failed stopped"), "");
+    assert_eq!(site.prints("job failed stopped"), "");
     let trapping = "trap 'exit 0' TERM; sleep 1; kill $PPID $$ # {}";
     site.run_script("run trapped --detach", trapping, "x");
     assert_eq!(code(&site.feed("work --only trapped", "")), Some(143));
-    assert!(site.prints("jobs").contains("trapped\trunning\t0\t0\t0\t1"));
+    assert!(site.prints("job").contains("trapped\trunning\t0\t0\t0\t1"));
 
     site.run_script(
         "run long --detach --lease 1h",
         "echo $ALTHING_ATTEMPT $$ >> {}; exec sleep 60",
         "started",
     );
-    for (round, ends) in [(1, None), (2, Some("jobs cancel long"))] {
+    for (round, ends) in [(1, None), (2, Some("job cancel long"))] {
         let worker = Background::of(site.command("work --only long", ""));
         wait_until("the task starts", || site.file("started").lines().count() == round);
         let started = site.file("started");
@@ -270,7 +270,7 @@ fn a_worker_runs_only_what_it_allows_and_stops_its_commands() {
         }
         support::wait_until_exited(process);
         wait_until("the task is not held", || {
-            site.prints("jobs").lines().all(|it| it.split('\t').nth(4) == Some("0"))
+            site.prints("job").lines().all(|it| it.split('\t').nth(4) == Some("0"))
         });
     }
 }
@@ -289,7 +289,7 @@ fn jobs_need_no_setup_and_a_repeated_run_says_that_nothing_ran() {
         assert!(stderr(&first).contains(part), "{first:?}");
     }
     assert!(site.path("my 100% home?/.local/state/althing/jobs.db").exists());
-    assert_eq!(run("jobs results first --tag").stdout, b"a\ta\n");
+    assert_eq!(run("job results first --tag").stdout, b"a\ta\n");
     let again = run("run first -- echo ::: a");
     let last_line = stderr(&again).lines().last().unwrap_or_default().to_owned();
     assert!(again.stdout == b"a\n" && last_line.starts_with("warning: nothing ran"), "{again:?}");
@@ -312,7 +312,7 @@ fn large_output_arrives_whole_up_to_the_limit_of_the_engine(system: System) {
     let numbers: String = (1..=400_000).map(|it| format!("{it}é\n")).collect();
     let both = site.run_script("run both", "seq -f %.0fé {} | tee /dev/stderr", "400000");
     assert!(both.stdout == numbers.as_bytes() && both.stderr == numbers.as_bytes());
-    assert!(site.json("jobs results both")["stdout"] == numbers);
+    assert!(site.json("job results both")["stdout"] == numbers);
     let binary =
         site.run_script("run binary -o json", r"head -c {} /dev/zero; printf '\377'", "3000000");
     let binary: Value = serde_json::from_slice(&binary.stdout).expect("JSON");
@@ -363,7 +363,7 @@ fn a_command_can_clean_up_after_a_time_limit_a_halt_or_a_stop() {
     let (exit, message) = run.ended();
     assert!(exit == Some(130) && message.contains("`althing job cancel stop`"), "{message}");
     assert_eq!(site.file("cleaned"), "late\nhalt\nstop\n");
-    assert!(site.prints("jobs").contains("stop\trunning\t0\t0\t0\t1"));
+    assert!(site.prints("job").contains("stop\trunning\t0\t0\t0\t1"));
 
     let deaf = site.run_script("run deaf --time-limit 1 -o json", "trap '' TERM; sleep {}", "600");
     assert_eq!(serde_json::from_slice::<Value>(&deaf.stdout).expect("JSON")["signal"], 9);
@@ -417,12 +417,12 @@ fn a_worker_that_cannot_run_a_job_says_why_and_fails_no_task() {
     bad.env("LC_ALL", "C");
     let mut bad = Background::of(bad);
     wait_until("the worker has left seven jobs", || {
-        site.prints("jobs workers").matches("\tleft\t").count() == 7
+        site.prints("job workers").matches("\tleft\t").count() == 7
     });
-    assert_eq!(site.prints("jobs results carried --follow"), "results/1 set\nresults/2 set\n");
-    assert_eq!(site.prints("jobs results assigned --follow"), "1 1\n2 2\n");
+    assert_eq!(site.prints("job results carried --follow"), "results/1 set\nresults/2 set\n");
+    assert_eq!(site.prints("job results assigned --follow"), "1 1\n2 2\n");
     assert!(
-        stderr(&site.feed("jobs results moved --follow", "")).contains("bad: there is no folder")
+        stderr(&site.feed("job results moved --follow", "")).contains("bad: there is no folder")
     );
     bad.signal(Signal::TERM);
     let message = bad.ended().1;
@@ -434,7 +434,7 @@ fn a_worker_that_cannot_run_a_job_says_why_and_fails_no_task() {
 
     support::feed(site.command("work --wait 100ms", "").env("PATH", &path).env("OUT", "own"), b"");
     for name in ["direct", "piped", "silent", "wrapped"] {
-        assert_eq!(site.prints(&format!("jobs results {name} --follow")), "1\n2\n");
+        assert_eq!(site.prints(&format!("job results {name} --follow")), "1\n2\n");
     }
     for (line, cause) in
         [("run typo -- alig ::: 1", "`alig`"), ("run lines -j 1", "no command has found")]
@@ -453,14 +453,14 @@ fn a_listed_worker_stops_after_its_tasks_when_it_is_drained() {
     let site = Site::new();
     site.run_script("run long --detach", "until [ -e go ]; do sleep 0.05; done; echo {}", "a\nb");
     let mut worker = Background::of(site.command("work -j 1 --machine m", ""));
-    let is_listed = |row: &str| site.prints("jobs workers").contains(row);
+    let is_listed = |row: &str| site.prints("job workers").contains(row);
     wait_until("the task is listed", || is_listed("\t1\tworking\tlong\t1\t1\t"));
-    assert_eq!(code(&site.feed("jobs drain other", "")), Some(3));
-    site.prints("jobs drain m");
+    assert_eq!(code(&site.feed("job drain other", "")), Some(3));
+    site.prints("job drain m");
     wait_until("the worker drains", || is_listed("\tdraining\t"));
     std::fs::write(site.path("go"), "").expect("writable");
     assert_eq!(worker.ended().0, Some(0));
-    assert_eq!([site.prints("jobs results long"), site.prints("jobs workers")], ["a\n", ""]);
+    assert_eq!([site.prints("job results long"), site.prints("job workers")], ["a\n", ""]);
     let waiting = Background::of(site.command("run idle -j 0 -- true ::: 1", ""));
     waiting.wait_for_error("waiting for workers");
 }

@@ -171,7 +171,7 @@ async fn nothing_acknowledged_is_lost_when_nodes_are_killed() {
     }
 
     check_acknowledged(&cluster, &ledger).await;
-    let alarms = support::run(&cluster.endpoints(), &["alarm", "list"], b"");
+    let alarms = support::run(&cluster.endpoints(), &["server", "alarm", "list"], b"");
     assert_eq!(
         (support::code(&alarms), &alarms.stdout[..]),
         (Some(0), &b""[..]),

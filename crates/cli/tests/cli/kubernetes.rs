@@ -264,7 +264,7 @@ async fn kubernetes_moves_from_etcd_to_althing_and_survives_the_loss_of_the_lead
     let mut cluster = Cluster::plan(3, &[]);
     for server in &mut cluster.servers {
         let mut import = althing();
-        import.arg("import").arg(&snapshot).args(&server.arguments()[1..]);
+        import.arg("server").arg("import").arg(&snapshot).args(&server.arguments()[1..]);
         let imported = import.output().expect("the binary starts");
         assert!(imported.status.success(), "{imported:?}");
         server.start();

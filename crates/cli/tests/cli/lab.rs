@@ -44,7 +44,8 @@ fn the_page_is_saved_and_served() {
         assert!(about["url"].as_str().is_some_and(|url| url.ends_with(link)), "{link}");
     }
 
-    let (_dev, about) = first_line(althing().args(["dev", "--nodes", "1", "--ports", "random"]));
+    let (_dev, about) =
+        first_line(althing().args(["server", "dev", "--nodes", "1", "--ports", "random"]));
     assert!(fetch(about["lab"].as_str().expect("it has a URL")) == page);
 }
 

@@ -19,16 +19,16 @@ on_althing_and_etcd!(
 );
 
 fn grant(system: &System, ttl: &str) -> String {
-    system.prints(&["lease", "grant", ttl, "-o", "raw"]).trim().to_owned()
+    system.prints(&["server", "lease", "grant", ttl, "-o", "raw"]).trim().to_owned()
 }
 
 fn a_lease_is_granted_shown_and_revoked_and_takes_its_keys_along(system: System) {
-    let granted = system.json(0, &["lease", "grant", "5m", "--id", "0x1F"], b"");
+    let granted = system.json(0, &["server", "lease", "grant", "5m", "--id", "0x1F"], b"");
     assert_eq!(granted["id"], json!("000000000000001f"));
     assert_eq!(granted["ttl"], json!(300));
     let other = grant(&system, "100");
 
-    let leases = system.json(0, &["lease", "list"], b"");
+    let leases = system.json(0, &["server", "lease", "list"], b"");
     let mut expected = ["000000000000001f", &other];
     expected.sort_unstable();
     assert_eq!(leases["leases"], json!(expected));
@@ -40,24 +40,24 @@ fn a_lease_is_granted_shown_and_revoked_and_takes_its_keys_along(system: System)
     let free = &system.json(0, &["kv", "get", "free"], b"")["kvs"][0];
     assert_eq!(free["lease"], Value::Null);
 
-    let shown = system.json(0, &["lease", "ttl", "1f", "--keys"], b"");
+    let shown = system.json(0, &["server", "lease", "ttl", "1f", "--keys"], b"");
     assert_eq!((&shown["granted_ttl"], &shown["keys"]), (&json!(300), &json!(["held"])));
     let left = shown["ttl"].as_i64().expect("a number");
     assert!((1..=300).contains(&left), "{left}");
-    assert!(system.prints(&["lease", "ttl", "1f", "--keys"]).ends_with("\nheld\n"));
+    assert!(system.prints(&["server", "lease", "ttl", "1f", "--keys"]).ends_with("\nheld\n"));
 
-    system.prints(&["lease", "revoke", "1f"]);
+    system.prints(&["server", "lease", "revoke", "1f"]);
     assert_eq!(code(&system.run(&["kv", "get", "held"])), Some(3));
     assert_eq!(system.prints(&["kv", "get", "free"]), "value");
-    assert_eq!(system.prints(&["lease", "list"]), format!("{other}\n"));
+    assert_eq!(system.prints(&["server", "lease", "list"]), format!("{other}\n"));
 }
 
 fn a_missing_lease_is_exit_code_3(system: System) {
     for arguments in [
-        &["lease", "revoke", "abc"][..],
-        &["lease", "ttl", "abc"],
-        &["lease", "keep-alive", "abc"],
-        &["lease", "keep-alive", "--once", "abc"],
+        &["server", "lease", "revoke", "abc"][..],
+        &["server", "lease", "ttl", "abc"],
+        &["server", "lease", "keep-alive", "abc"],
+        &["server", "lease", "keep-alive", "--once", "abc"],
     ] {
         let printed = system.json(3, arguments, b"");
         assert_eq!(printed["message"], json!("there is no lease 0000000000000abc"));
@@ -65,13 +65,13 @@ fn a_missing_lease_is_exit_code_3(system: System) {
     let printed = system.json(3, &["kv", "put", "--lease", "abc", "a", "b"], b"");
     assert_eq!(printed["message"], json!("there is no such lease"));
 
-    system.prints(&["lease", "grant", "60s", "--id", "abc"]);
-    let printed = system.json(1, &["lease", "grant", "60s", "--id", "abc"], b"");
+    system.prints(&["server", "lease", "grant", "60s", "--id", "abc"]);
+    let printed = system.json(1, &["server", "lease", "grant", "60s", "--id", "abc"], b"");
     assert!(printed["message"].as_str().is_some_and(|m| m.contains("already exists")), "{printed}");
     for arguments in [
-        &["lease", "grant", "soon"][..],
-        &["lease", "grant", "60s", "--id", "0"],
-        &["lease", "revoke", "xyz"],
+        &["server", "lease", "grant", "soon"][..],
+        &["server", "lease", "grant", "60s", "--id", "0"],
+        &["server", "lease", "revoke", "xyz"],
     ] {
         system.json(2, arguments, b"");
     }
@@ -79,29 +79,31 @@ fn a_missing_lease_is_exit_code_3(system: System) {
 
 fn a_lease_expires_when_keep_alive_stops(system: System) {
     let lease = grant(&system, "3s");
-    let keeper = system.start(&["lease", "keep-alive", &lease, "-o", "json"]);
+    let keeper = system.start(&["server", "lease", "keep-alive", &lease, "-o", "json"]);
     // There are four renewals per TTL, so eight take twice the TTL.
     for _ in 0..8 {
         assert_eq!(keeper.json(), json!({ "id": lease, "ttl": 3 }));
     }
-    system.prints(&["lease", "ttl", &lease]);
+    system.prints(&["server", "lease", "ttl", &lease]);
     drop(keeper);
-    wait_until("the lease ends", || code(&system.run(&["lease", "ttl", &lease])) == Some(3));
+    wait_until("the lease ends", || {
+        code(&system.run(&["server", "lease", "ttl", &lease])) == Some(3)
+    });
 }
 
 fn keep_alive_fails_when_the_lease_is_revoked(system: System) {
     let lease = grant(&system, "4s");
-    let mut keeper = system.start(&["lease", "keep-alive", &lease]);
+    let mut keeper = system.start(&["server", "lease", "keep-alive", &lease]);
     keeper.line();
-    system.prints(&["lease", "revoke", &lease]);
+    system.prints(&["server", "lease", "revoke", &lease]);
     assert_eq!(keeper.ended().0, Some(3));
 }
 
 fn keep_alive_survives_a_server_restart(mut system: System) {
     let lease = grant(&system, "20s");
-    let once = ["lease", "keep-alive", "--once", &lease];
+    let once = ["server", "lease", "keep-alive", "--once", &lease];
     system.prints(&once);
-    let keeper = system.start(&["lease", "keep-alive", &lease]);
+    let keeper = system.start(&["server", "lease", "keep-alive", &lease]);
     keeper.line();
     system.kill();
     system.restart();
@@ -114,7 +116,7 @@ fn keep_alive_survives_a_server_restart(mut system: System) {
 fn keep_alive_survives_a_closed_stdout(system: System) {
     let lease = grant(&system, "4s");
     let mut command = support::althing();
-    command.args(["--endpoints", &system.endpoint, "lease", "keep-alive", &lease]);
+    command.args(["--endpoints", &system.endpoint, "server", "lease", "keep-alive", &lease]);
     let mut keeper = command.stdout(Stdio::piped()).spawn().expect("the binary starts");
     let mut line = String::new();
     let mut lines = BufReader::new(keeper.stdout.take().expect("the stream is piped"));
@@ -122,7 +124,7 @@ fn keep_alive_survives_a_closed_stdout(system: System) {
     drop(lines);
     // Wait longer than the TTL.
     std::thread::sleep(Duration::from_secs(6));
-    system.prints(&["lease", "ttl", &lease]);
+    system.prints(&["server", "lease", "ttl", &lease]);
     keeper.kill().expect("it still runs");
     keeper.wait().expect("the child's status");
 }

@@ -38,9 +38,8 @@ scenarios! {
     recovery a_restore_with_a_log_folder_starts BOTH;
     recovery a_forced_member_takes_its_new_name BOTH;
     recovery a_switched_cluster_moves_into_member ALTHING;
-    recovery an_upgraded_node_moves_unless_a_released_step_could_delete_it ALTHING;
+    recovery a_node_beside_member_moves_at_its_first_start ALTHING;
     recovery a_switched_node_without_member_starts_no_empty_cluster ALTHING;
-    recovery an_undone_restore_names_the_later_writes ALTHING;
     recovery a_lone_node_stops_for_a_rival_that_comes_later ALTHING;
     recovery an_interrupted_move_hides_no_later_write_of_etcd ALTHING;
     recovery no_hint_removes_the_nodes_own_data ALTHING;

@@ -104,7 +104,7 @@ fn no_update_is_lost_and_the_token_grows(system: System) {
     assert_eq!(tokens.len(), PROCESSES * ROUNDS);
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
     assert_eq!(queue(&system), 0);
-    assert_eq!(system.prints(&["lease", "list"]), "");
+    assert_eq!(system.prints(&["server", "lease", "list"]), "");
 }
 
 fn the_exit_code_is_the_commands(system: System) {
@@ -134,7 +134,7 @@ fn an_abandoned_wait_leaves_nothing_behind(system: System) {
     waiter.signal(Signal::INT);
     assert_eq!(waiter.ended().0, Some(130));
     assert_eq!(queue(&system), 1);
-    let leases = system.prints(&["lease", "list"]);
+    let leases = system.prints(&["server", "lease", "list"]);
     assert_eq!(leases, format!("{}\n", holder.lease));
     assert!(!holder.command_is_gone());
 }
@@ -169,12 +169,12 @@ fn a_lost_lock_kills_a_command_that_ignores_sigterm(system: System) {
         if is_by_key {
             assert_eq!(system.prints(&["kv", "del", "--prefix", "job/"]), "1\n");
         } else {
-            system.prints(&["lease", "revoke", &holder.lease]);
+            system.prints(&["server", "lease", "revoke", &holder.lease]);
         }
         let (code, printed) = holder.lock.ended();
         assert_eq!(code, Some(9), "{printed}");
         assert!(holder.command_is_gone());
-        wait_until("its lease is gone", || system.prints(&["lease", "list"]).is_empty());
+        wait_until("its lease is gone", || system.prints(&["server", "lease", "list"]).is_empty());
     }
 }
 

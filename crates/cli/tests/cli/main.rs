@@ -63,8 +63,6 @@ mod machines;
 mod maintenance;
 mod members;
 mod misuse;
-#[cfg(feature = "servers")]
-mod mixed_versions;
 mod named_engines;
 mod operation;
 mod parallel;
@@ -80,6 +78,8 @@ mod released;
 mod ring_nginx;
 mod ring_owner;
 mod ring_plan;
+#[cfg(feature = "servers")]
+mod rolling_upgrade;
 mod sagas;
 mod send;
 mod share;

@@ -16,71 +16,78 @@ fn compaction_deletes_history_and_keeps_current_values(system: System) {
     for value in ["one", "two", "three"] {
         system.prints(&["kv", "put", "a", value]);
     }
-    let compacted = system.json(0, &["compact", "3"], b"");
+    let compacted = system.json(0, &["server", "compact", "3"], b"");
     assert_eq!(compacted, json!({ "compacted_revision": 3 }));
     assert_eq!(code(&system.run(&["kv", "get", "a", "--revision", "2"])), Some(1));
     assert_eq!(system.prints(&["kv", "get", "a", "--revision", "3"]), "two");
-    assert_eq!(code(&system.run(&["compact", "3"])), Some(1), "it was compacted already");
+    assert_eq!(code(&system.run(&["server", "compact", "3"])), Some(1), "it was compacted already");
 
     for _ in 0..2 {
         assert_eq!(
-            system.prints(&["compact", "--keep", "0"]),
+            system.prints(&["server", "compact", "--keep", "0"]),
             "4\n",
             "compacting again is harmless"
         );
     }
     assert_eq!(system.prints(&["kv", "get", "a"]), "three");
     assert_eq!(
-        system.prints(&["compact", "--keep", "1000"]),
+        system.prints(&["server", "compact", "--keep", "1000"]),
         "0\n",
         "there are fewer revisions than that"
     );
-    for wrong in [&["compact"][..], &["compact", "0"], &["compact", "5", "--keep", "1"]] {
+    for wrong in [
+        &["server", "compact"][..],
+        &["server", "compact", "0"],
+        &["server", "compact", "5", "--keep", "1"],
+    ] {
         assert_eq!(code(&system.run(wrong)), Some(2), "{wrong:?}");
     }
 }
 
 fn health_reports_every_endpoint(mut system: System) {
-    let health = system.json(0, &["health"], b"");
+    let health = system.json(0, &["server", "health"], b"");
     assert_eq!(health["endpoints"][0]["healthy"], json!(true), "{health}");
     let with_dead = format!("{},127.0.0.1:1", system.endpoint);
-    let output = run(&with_dead, &["health", "-o", "raw"], b"");
+    let output = run(&with_dead, &["server", "health", "-o", "raw"], b"");
     assert_eq!(code(&output), Some(1), "{output:?}");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(text.contains("\thealthy\t") && text.contains("127.0.0.1:1\tunhealthy\t"), "{text}");
     system.kill();
-    assert_eq!(code(&system.run(&["health"])), Some(5));
+    assert_eq!(code(&system.run(&["server", "health"])), Some(5));
 }
 
 fn an_alarm_stops_writes_until_it_is_cleared(system: System) {
-    assert_eq!(system.prints(&["alarm", "list"]), "");
+    assert_eq!(system.prints(&["server", "alarm", "list"]), "");
     for (kind, name) in [("nospace", "NOSPACE"), ("corrupt", "CORRUPT")] {
-        let raised = system.json(0, &["alarm", "raise", kind, "--member", "2a"], b"");
-        let again = system.json(0, &["alarm", "raise", kind, "--member", "2a"], b"");
+        let raised = system.json(0, &["server", "alarm", "raise", kind, "--member", "2a"], b"");
+        let again = system.json(0, &["server", "alarm", "raise", kind, "--member", "2a"], b"");
         assert_eq!(again, raised);
         assert_eq!(raised, json!({ "alarms": [{ "kind": kind, "member": "2a" }] }));
-        assert_eq!(system.json(0, &["alarm", "list"], b""), raised);
+        assert_eq!(system.json(0, &["server", "alarm", "list"], b""), raised);
         assert_eq!(code(&system.run(&["kv", "put", "a", "b"])), Some(1));
-        let health = system.run(&["health"]);
+        let health = system.run(&["server", "health"]);
         assert_eq!(code(&health), Some(1), "{health:?}");
         assert!(String::from_utf8_lossy(&health.stdout).contains(name), "{health:?}");
-        assert_eq!(system.json(0, &["alarm", "clear", kind, "--member", "2a"], b""), raised);
+        assert_eq!(
+            system.json(0, &["server", "alarm", "clear", kind, "--member", "2a"], b""),
+            raised
+        );
         system.prints(&["kv", "put", "a", "b"]);
-        assert_eq!(system.prints(&["alarm", "list"]), "");
+        assert_eq!(system.prints(&["server", "alarm", "list"]), "");
     }
-    let member = system.json(0, &["member", "list"], b"")["members"][0].clone();
+    let member = system.json(0, &["server", "member", "list"], b"")["members"][0].clone();
     let number = member["id"].as_str().expect("a number in hex");
-    let raised = system.json(0, &["alarm", "raise", "corrupt", "--member", number], b"");
+    let raised = system.json(0, &["server", "alarm", "raise", "corrupt", "--member", number], b"");
     assert_eq!(raised["alarms"][0]["name"], member["name"]);
-    system.prints(&["alarm", "clear"]);
+    system.prints(&["server", "alarm", "clear"]);
     for (kind, member) in [("corrupt", "2a"), ("corrupt", "2b"), ("nospace", "2a")] {
-        system.prints(&["alarm", "raise", kind, "--member", member]);
+        system.prints(&["server", "alarm", "raise", kind, "--member", member]);
     }
-    assert_eq!(system.prints(&["alarm", "clear", "corrupt"]).lines().count(), 2);
-    assert_eq!(system.prints(&["alarm", "clear"]), "nospace\t2a\n");
-    assert_eq!(system.prints(&["alarm", "clear"]), "", "no alarm is left");
-    assert_eq!(code(&system.run(&["health"])), Some(0));
-    assert_eq!(code(&system.run(&["alarm", "raise", "smoke"])), Some(2));
+    assert_eq!(system.prints(&["server", "alarm", "clear", "corrupt"]).lines().count(), 2);
+    assert_eq!(system.prints(&["server", "alarm", "clear"]), "nospace\t2a\n");
+    assert_eq!(system.prints(&["server", "alarm", "clear"]), "", "no alarm is left");
+    assert_eq!(code(&system.run(&["server", "health"])), Some(0));
+    assert_eq!(code(&system.run(&["server", "alarm", "raise", "smoke"])), Some(2));
 }
 
 #[test]
@@ -90,7 +97,7 @@ fn an_alarm_is_seen_by_probes_and_disarmed_by_etcdctl() {
     let etcdctl = program("etcdctl");
     let cluster = Cluster::start(3, &[]);
     let endpoints = cluster.endpoints();
-    assert_eq!(code(&run(&endpoints, &["alarm", "raise", "corrupt"], b"")), Some(0));
+    assert_eq!(code(&run(&endpoints, &["server", "alarm", "raise", "corrupt"], b"")), Some(0));
     for server in &cluster.servers {
         support::wait_until("every node reports the alarm", || {
             let (status, page) = support::http_get(server.client, "/health").expect("a response");
@@ -120,7 +127,7 @@ fn a_node_without_a_leader_is_not_healthy() {
     cluster.servers[2].kill();
     let endpoint = cluster.servers[0].endpoint();
     support::wait_until("the node is unhealthy", || {
-        code(&run(&endpoint, &["health", "--timeout", "500ms"], b"")) == Some(1)
+        code(&run(&endpoint, &["server", "health", "--timeout", "500ms"], b"")) == Some(1)
     });
 }
 

@@ -593,7 +593,19 @@ async fn the_command_that_adds_a_member_prints_the_one_that_starts_it() {
     let client = support::free_port();
     let peer = format!("127.0.0.1:{peer}");
     let at = format!("127.0.0.1:{client}");
-    let add = ["member", "add", "n2", "--peer", &peer, "--client", &at, "--learner", "-o", "json"];
+    let add = [
+        "server",
+        "member",
+        "add",
+        "n2",
+        "--peer",
+        &peer,
+        "--client",
+        &at,
+        "--learner",
+        "-o",
+        "json",
+    ];
     let (code, text, stderr) = run(&add);
     assert_eq!(code, 0, "{stderr}");
     let added: serde_json::Value = serde_json::from_str(&text).expect("JSON");
@@ -605,7 +617,7 @@ async fn the_command_that_adds_a_member_prints_the_one_that_starts_it() {
         .map(|word| word.as_str().expect("text").to_owned())
         .collect();
     assert_eq!(words[0], "althing");
-    let (code, text, _) = run(&["status", "-o", "raw"]);
+    let (code, text, _) = run(&["server", "status", "-o", "raw"]);
     assert!(code == 0 && text.contains("not started"), "{text}");
 
     let data = tempfile::tempdir().expect("a temporary folder");
@@ -614,7 +626,7 @@ async fn the_command_that_adds_a_member_prints_the_one_that_starts_it() {
     );
     let start = Instant::now();
     let (code, text, stderr) = loop {
-        let promoted = run(&["member", "promote", "n2", "-o", "json"]);
+        let promoted = run(&["server", "member", "promote", "n2", "-o", "json"]);
         if promoted.0 == 0 || start.elapsed() > TEST_TIMEOUT {
             break promoted;
         }
@@ -624,15 +636,15 @@ async fn the_command_that_adds_a_member_prints_the_one_that_starts_it() {
     assert_eq!(code, 0, "{stderr}");
     let members: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     assert_eq!(members["members"][1]["role"], "voter", "{members}");
-    let (code, _, stderr) = run(&["member", "promote", "n2"]);
+    let (code, _, stderr) = run(&["server", "member", "promote", "n2"]);
     assert!(code == 1 && stderr.contains("is already a voter"), "{stderr}");
-    let (code, _, stderr) = run(&["member", "lead", "n2"]);
+    let (code, _, stderr) = run(&["server", "member", "move-leader", "n2"]);
     assert_eq!(code, 0, "{stderr}");
-    let (code, _, stderr) = run(&["member", "add", "n3", "--peer", &peer]);
+    let (code, _, stderr) = run(&["server", "member", "add", "n3", "--peer", &peer]);
     assert!(code == 1 && stderr.contains("another member has this address"), "{stderr}");
-    let (code, _, stderr) = run(&["member", "remove", "n9"]);
+    let (code, _, stderr) = run(&["server", "member", "remove", "n9"]);
     assert!(code == 3 && stderr.contains("althing server member list"), "{stderr}");
-    let (code, text, stderr) = run(&["member", "remove", "n2"]);
+    let (code, text, stderr) = run(&["server", "member", "remove", "n2"]);
     assert!(code == 0 && text.lines().count() == 1, "{text}{stderr}");
     cluster.servers[0].kill();
 }

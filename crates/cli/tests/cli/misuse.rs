@@ -82,10 +82,10 @@ fn mistaken_command_lines_are_rejected() {
         assert!(printed.contains(why), "{arguments:?}: {printed}");
     };
     refused(&["kv", "put", "greeting", "--prv"], "--prv");
-    refused(&["compact", "-o", "json"], "<REVISION");
+    refused(&["server", "compact", "-o", "json"], "<REVISION");
     refused(&["lock", "--engine", "mem:", "job", "--", "true"], "in-process engine");
     refused(&["lock", "--engine", "mem:?prefix=a", "job", "--", "true"], "unknown option `prefix`");
-    refused(&["snapshot", "save", "/dev/null"], "/dev/null is not a regular file");
+    refused(&["server", "snapshot", "save", "/dev/null"], "/dev/null is not a regular file");
     let resolve = ["txn", "resolve", "--database", "bank=postgres://127.0.0.1:1/bank", "old"];
     refused(&resolve, "<--commit|--rollback>");
     refused(&["txn", "orphans", "--database", "bank=mysq://127.0.0.1:1/bank"], "unsupported URL");
@@ -257,8 +257,8 @@ fn an_invalid_flag_gets_a_suggestion() {
         (&["serve", "--name", "x", "--initial-cluster", "y=127.0.0.1:1"], "initial cluster"),
         (&["serve", "--election-timeout", "100ms"], "too short"),
         (&["serve", "--nmae", "n1"], "--name"),
-        (&["dev", "--nodes", "2"], "1, 3, 5"),
-        (&["dev", "--ports", "99999"], "random"),
+        (&["server", "dev", "--nodes", "2"], "1, 3, 5"),
+        (&["server", "dev", "--ports", "99999"], "random"),
     ] {
         let output = althing().args(arguments).output().expect("the process runs");
         let stderr = String::from_utf8_lossy(&output.stderr);
@@ -271,8 +271,10 @@ fn an_invalid_flag_gets_a_suggestion() {
 fn a_port_that_is_taken_is_named() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = taken.local_addr().expect("bound").port();
-    let output =
-        althing().args(["dev", "--ports", &port.to_string()]).output().expect("the process runs");
+    let output = althing()
+        .args(["server", "dev", "--ports", &port.to_string()])
+        .output()
+        .expect("the process runs");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{stderr}");
     assert!(stderr.contains(&port.to_string()) && stderr.contains("--ports random"), "{stderr}");

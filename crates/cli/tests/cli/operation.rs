@@ -133,8 +133,8 @@ fn every_command_has_a_man_page() {
     };
     assert!(page("althing.1").contains("Exit codes"));
     assert!(!page("althing.1").contains(r"althing\-certificate"), "a hidden spelling is listed");
-    let released = ["althing-serve.1", "althing-kv-put.1", "althing-certificate-node.1"];
-    for name in released.into_iter().chain(["althing-server-serve.1"]) {
+    for name in ["althing-server-serve.1", "althing-kv-put.1", "althing-server-certificate-node.1"]
+    {
         assert!(page(name).contains(".SH SYNOPSIS"), "{name}");
     }
 }

@@ -76,11 +76,11 @@ fn running_members_log_a_protocol_mismatch() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let backup = folder.path().join("backup").display().to_string();
     let source = Cluster::start(1, &[]);
-    let saved = support::run(&source.endpoints(), &["snapshot", "save", &backup], b"");
+    let saved = support::run(&source.endpoints(), &["server", "snapshot", "save", &backup], b"");
     assert_eq!(code(&saved), Some(0), "{saved:?}");
     for server in &mut cluster.servers {
         let restored = althing()
-            .args(["snapshot", "restore", &backup])
+            .args(["server", "snapshot", "restore", &backup])
             .args(&server.arguments()[1..])
             .output()
             .expect("the binary starts");
@@ -108,12 +108,13 @@ fn a_backup_can_be_restored_for_either_protocol() {
         let backup = folder.path().join("backup").display().to_string();
         let put = support::run(&source.endpoints(), &["kv", "put", "key", "value"], b"");
         assert_eq!(code(&put), Some(0), "{put:?}");
-        let saved = support::run(&source.endpoints(), &["snapshot", "save", &backup], b"");
+        let saved =
+            support::run(&source.endpoints(), &["server", "snapshot", "save", &backup], b"");
         assert_eq!(code(&saved), Some(0), "{saved:?}");
         let mut cluster = Cluster::plan(3, &["--consensus", theirs]);
         for server in &mut cluster.servers {
             let restored = althing()
-                .args(["snapshot", "restore", &backup])
+                .args(["server", "snapshot", "restore", &backup])
                 .args(&server.arguments()[1..])
                 .output()
                 .expect("the binary starts");

@@ -61,10 +61,10 @@ fn a_handlers_exit_code_completes_retries_or_rejects() {
     log.sort();
     assert_eq!(log, ["m-1 1", "m-2 1", "m-2 2", "m-3 1"]);
     let dead = "m-2\t2\texit status: 1: oops\t1\nm-3\t1\texit status: 65: oops\t65\n";
-    assert_eq!(site.prints("queue dead mail"), dead);
-    assert_eq!(code(&site.feed("queue replay mail --id m-1", "")), Some(3));
-    assert_eq!(code(&site.feed("queue replay mail --id=", "")), Some(2));
-    assert_eq!(site.prints("queue replay mail --id m-3"), "1\n");
+    assert_eq!(site.prints("queue failed mail"), dead);
+    assert_eq!(code(&site.feed("queue retry mail --id m-1", "")), Some(3));
+    assert_eq!(code(&site.feed("queue retry mail --id=", "")), Some(2));
+    assert_eq!(site.prints("queue retry mail --id m-3"), "1\n");
     wait_until("it ran again", || site.file("log").lines().count() == 5);
 }
 
@@ -108,7 +108,11 @@ fn neither_a_stop_nor_a_look_makes_a_message_dead() {
            until [ -e away ]; do :; done; kill $$"#,
     ] {
         let output = feed(&mut site.command("queue run mail --attempts 1", script), b"");
-        assert_eq!((code(&output), &*site.prints("queue dead mail")), (Some(143), ""), "{script}");
+        assert_eq!(
+            (code(&output), &*site.prints("queue failed mail")),
+            (Some(143), ""),
+            "{script}"
+        );
     }
     for _ in 0..5 {
         feed(&mut site.command("queue run mail --attempts 9 --lease 1s", "kill -9 $PPID"), b"");
@@ -128,7 +132,10 @@ fn a_message_that_kills_a_consumer_with_several_slots_dies_alone() {
         feed(&mut site.command(line, script), b"").status.success()
     });
     assert!(
-        site.prints("queue dead mail").lines().map(|it| it.split('\t').nth(3)).eq([Some("killer")])
+        site.prints("queue failed mail")
+            .lines()
+            .map(|it| it.split('\t').nth(3))
+            .eq([Some("killer")])
     );
 }
 
@@ -158,7 +165,7 @@ fn a_failed_attempt_is_logged_and_leaves_no_process() {
             "{parts:?}: {log}"
         );
     }
-    let dead = site.json("queue dead mail");
+    let dead = site.json("queue failed mail");
     assert!(
         dead["died_at"].is_string() && dead["reason"].to_string().contains("customer"),
         "{dead}"
@@ -216,9 +223,9 @@ fn an_operator_peeks_cancels_pauses_and_stores_a_policy() {
     site.prints("queue resume mail");
     site.prints("queue send urgent last");
     assert_eq!(run().stdout, b"mail\nmail\nurgent\n");
-    assert_eq!(column("queue dead mail", 0), "m-1");
+    assert_eq!(column("queue failed mail", 0), "m-1");
 
-    for command in ["dead", "list", "peek", "replay", "purge", "delete", "pause", "policy"] {
+    for command in ["failed", "list", "peek", "retry", "purge", "delete", "pause", "policy"] {
         let output = site.feed(&format!("queue {command} mial"), "");
         assert!(code(&output) == Some(3) && stderr(&output).contains("`mail`?"), "{output:?}");
     }
@@ -245,7 +252,7 @@ fn a_relay_moves_rows_to_their_queue_and_reports_the_refused() {
     let run = |line: &str| feed(&mut outbox(line), b"");
     let missing = run("relay --to sqlite:queues.db");
     assert!(String::from_utf8_lossy(&missing.stderr).contains("outbox init"), "{missing:?}");
-    assert_eq!(code(&run("status --from redis://localhost")), Some(2));
+    assert_eq!(code(&run("list --from redis://localhost")), Some(2));
     assert_eq!(code(&run("init")), Some(0));
     let shop = rusqlite::Connection::open(site.path("shop.db")).expect("it exists");
     let schema = String::from_utf8(run("schema sqlite").stdout).expect("text");
@@ -260,7 +267,7 @@ fn a_relay_moves_rows_to_their_queue_and_reports_the_refused() {
     wait_until("the metric", || support::http_get(port, "/metrics").is_some_and(has_count));
     relay.signal(Signal::TERM);
     assert!(relay.wait().expect("it exits").success());
-    let status = || serde_json::from_slice::<Value>(&run("status -o json").stdout).expect("JSON");
+    let status = || serde_json::from_slice::<Value>(&run("list -o json").stdout).expect("JSON");
     assert_eq!(status()[0]["reason"], "invalid queue name \"a b\"");
     assert_eq!(code(&run("retry")), Some(0));
     assert_eq!((&status()[0]["pending"], &status()[0]["refused"]), (&json!(1), &json!(0)));
@@ -351,7 +358,7 @@ fn every_command_warns_of_an_engine_that_forgets() {
         command.args(line.split(' ')).env("ALTHING_ENGINE", redis.url() + options);
         Some(feed(&mut command, b"")).filter(|it| it.status.success()).map(|it| stderr(&it))
     };
-    wait_until("Redis answers", || printed("locks", "").is_some());
+    wait_until("Redis answers", || printed("lock list", "").is_some());
     for line in ["lock a -- true", "elect a b -- true", "queue send a b"] {
         assert!(printed(line, "").expect(line).contains("`appendonly` is off"), "{line}");
         assert_eq!(printed(line, "?accept=restart").expect(line), "");

@@ -261,7 +261,7 @@ fn hostile_arguments_and_files_get_an_error() {
     let path = folder.path().join("nodes");
     let file = path.to_str().expect("text");
     for (content, code) in [
-        (&b"\xff\xfe\n"[..], 1),
+        (&b"\xff\n"[..], 1),
         (b"", 2),
         (b"\n\r\n  \n", 2),
         (b"a:1\nb:1 c:1\n", 2),

@@ -47,7 +47,7 @@ fn a_detached_job_outlives_its_submitter_its_files_and_a_restart_of_its_worker()
     let copies = || site.bash("ls two/*/*/*/files/app/upper | wc -l");
     wait_until("the new worker has a copy", || copies() == "1\n");
     site.prints("work --only first --wait 100ms");
-    assert_eq!(site.prints("jobs results up --follow"), "ONE\nTWO\n");
+    assert_eq!(site.prints("job results up --follow"), "ONE\nTWO\n");
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn the_own_tasks_run_in_a_read_only_copy_and_other_files_need_another_job() {
     }
     assert_eq!(prints(on("here", &site, &line.replace("two", "two --replace"))), "NEW\n");
 
-    ["up", "two", "x", "w"].iter().for_each(|job| _ = site.prints(&format!("jobs delete {job}")));
+    ["up", "two", "x", "w"].iter().for_each(|job| _ = site.prints(&format!("job delete {job}")));
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let url = format!("sqlite:{}", site.path("engine.db").display());
     let kv = runtime.block_on(althing::Althing::connect(&url)).expect("it opens").kv();
@@ -142,7 +142,7 @@ fn a_job_that_is_held_back_leaves_the_room_to_the_earlier_one() {
     let site = Site::new();
     site.bash("for name in a b; do head -c 400000 /dev/urandom > $name; done");
     let _earlier = Background::of(on("here", &site, "run earlier -j 0 --send a -- true ::: a"));
-    wait_until("it is submitted", || site.prints("jobs").contains("earlier"));
+    wait_until("it is submitted", || site.prints("job").contains("earlier"));
     let line = "run later --cache-size 500KB --after earlier --send b -- wc -c ::: b";
     let later = Background::of(on("one", &site, line));
     wait_until("it has its copy", || !site.bash("ls one/*/*/*/files/b || true").is_empty());

@@ -57,7 +57,7 @@ fn a_folder_arrives_whole_and_replaces_another_only_on_request() {
     site.prints("fetch app to --replace --as app");
     assert_eq!(site.bash("diff -r app to/app; ls -A -I '.*.receipt' to"), "app\n");
     source.signal(Signal::TERM);
-    assert_eq!((source.ended().0, site.prints("locks")), (Some(0), String::new()));
+    assert_eq!((source.ended().0, site.prints("lock list")), (Some(0), String::new()));
 }
 
 #[test]

@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 use crate::support::{Cluster, Server, althing, code, http, prints, run, stderr, wait_until};
 
 fn snapshot(arguments: &[&str]) -> Output {
-    althing().arg("snapshot").args(arguments).output().expect("the binary starts")
+    althing().arg("server").arg("snapshot").args(arguments).output().expect("the binary starts")
 }
 
 fn status(file: &Path) -> Value {
-    let output = snapshot(&["status", &file.display().to_string(), "-o", "json"]);
+    let output = snapshot(&["show", &file.display().to_string(), "-o", "json"]);
     assert_eq!(code(&output), Some(0), "{output:?}");
     serde_json::from_slice(&output.stdout).expect("JSON")
 }
@@ -27,7 +27,7 @@ fn restore(cluster: &Cluster, file: &Path, more: &[&str]) -> Vec<Output> {
     let servers = cluster.servers.iter();
     let restored = servers.map(|server| {
         let mut command = althing();
-        command.args(["snapshot", "restore"]).arg(file).args(more);
+        command.args(["server", "snapshot", "restore"]).arg(file).args(more);
         // Pass the same flags as to `serve`.
         command.args(&server.arguments()[1..]);
         command.output().expect("the binary starts")
@@ -45,9 +45,9 @@ fn a_new_cluster_is_restored_from_a_backup() {
     for value in ["one", "two", "three"] {
         prints(&endpoints, &["kv", "put", "kept", value]);
     }
-    prints(&endpoints, &["lease", "grant", "10m", "--id", "7"]);
+    prints(&endpoints, &["server", "lease", "grant", "10m", "--id", "7"]);
     prints(&endpoints, &["kv", "put", "tied", "to it", "--lease", "7"]);
-    let saved = prints(&endpoints, &["snapshot", "save", &path, "-o", "json"]);
+    let saved = prints(&endpoints, &["server", "snapshot", "save", &path, "-o", "json"]);
     let saved: Value = serde_json::from_str(&saved).expect("JSON");
     assert_eq!(saved, status(&file));
     let mode = fs::metadata(&file).expect("it exists").permissions().mode();
@@ -84,11 +84,11 @@ fn a_new_cluster_is_restored_from_a_backup() {
         serde_json::from_str(&prints(&endpoints, &["kv", "put", "kept", "new", "-o", "json"]))
             .expect("JSON");
     assert_eq!(put["revision"], json!(revision + 1_000_000_001), "{put}");
-    let left = prints(&endpoints, &["lease", "ttl", "7", "--keys", "-o", "raw"]);
+    let left = prints(&endpoints, &["server", "lease", "ttl", "7", "--keys", "-o", "raw"]);
     assert!(left.contains("tied"), "{left}");
     let watched = run(
         &endpoints,
-        &["watch", "kept", "--revision", &(revision + 1).to_string(), "--events", "1"],
+        &["kv", "watch", "kept", "--revision", &(revision + 1).to_string(), "--events", "1"],
         b"",
     );
     assert_ne!(
@@ -96,7 +96,7 @@ fn a_new_cluster_is_restored_from_a_backup() {
         Some(0),
         "a watch from a revision of the old cluster must fail: {watched:?}"
     );
-    let members = prints(&endpoints, &["status", "-o", "raw"]);
+    let members = prints(&endpoints, &["server", "status", "-o", "raw"]);
     assert_eq!(members.lines().count(), 3, "{members}");
 }
 
@@ -109,15 +109,15 @@ fn a_backup_can_be_restored_as_it_was() {
     prints(&endpoint, &["kv", "put", "a", "1"]);
     prints(&endpoint, &["kv", "put", "a", "2"]);
     for arguments in [
-        &["user", "add", "root", "--new-password-file", "-"][..],
-        &["user", "grant-role", "root", "root"],
-        &["auth", "enable"],
+        &["server", "user", "add", "root", "--new-password-file", "-"][..],
+        &["server", "user", "grant-role", "root", "root"],
+        &["server", "auth", "enable"],
     ] {
         let output = run(&endpoint, arguments, b"secret\n");
         assert_eq!(code(&output), Some(0), "{output:?}");
     }
     let path = file.display().to_string();
-    let refused = run(&endpoint, &["snapshot", "save", &path], b"");
+    let refused = run(&endpoint, &["server", "snapshot", "save", &path], b"");
     assert_eq!(code(&refused), Some(8), "{refused:?}");
     assert!(
         !file.exists() && fs::read_dir(folder.path()).expect("the test owns it").next().is_none()
@@ -128,9 +128,9 @@ fn a_backup_can_be_restored_as_it_was() {
         command.args(["--endpoints", endpoint]).args(arguments);
         command.output().expect("the binary starts")
     };
-    let saved = as_root(&endpoint, &["snapshot", "save", &path]);
+    let saved = as_root(&endpoint, &["server", "snapshot", "save", &path]);
     assert_eq!(code(&saved), Some(0), "{saved:?}");
-    assert_eq!(status(&file)["users_count"], json!(true));
+    assert_eq!(status(&file)["auth_enabled"], json!(true));
 
     let mut cluster = Cluster::plan(1, &[]);
     for output in restore(&cluster, &file, &["--bump-revision", "0"]) {
@@ -161,7 +161,7 @@ fn a_damaged_or_truncated_backup_is_rejected() {
     let cluster = Cluster::start(1, &[]);
     let endpoint = cluster.servers[0].endpoint();
     prints(&endpoint, &["kv", "put", "a", "value"]);
-    prints(&endpoint, &["snapshot", "save", &file.display().to_string()]);
+    prints(&endpoint, &["server", "snapshot", "save", &file.display().to_string()]);
     let whole = fs::read(&file).expect("readable");
     let wrong = folder.path().join("wrong");
     for position in 0..whole.len() {
@@ -170,7 +170,7 @@ fn a_damaged_or_truncated_backup_is_rejected() {
         fs::write(&wrong, &bytes).expect("writable");
         // One process per byte would be slow. The node crate's own test covers the other positions.
         if position.is_multiple_of(100) {
-            let output = snapshot(&["status", &wrong.display().to_string()]);
+            let output = snapshot(&["show", &wrong.display().to_string()]);
             assert_eq!(code(&output), Some(1), "byte {position}: {output:?}");
             assert!(stderr(&output).contains("cannot use"), "{output:?}");
             assert!(stderr(&output).contains("create a snapshot with"), "{output:?}");
@@ -178,7 +178,7 @@ fn a_damaged_or_truncated_backup_is_rejected() {
     }
     for length in [0, 10, 31, 32, 33, whole.len() - 1] {
         fs::write(&wrong, &whole[..length]).expect("writable");
-        let output = snapshot(&["status", &wrong.display().to_string()]);
+        let output = snapshot(&["show", &wrong.display().to_string()]);
         assert_eq!(code(&output), Some(1), "{length} bytes: {output:?}");
         let plan = Cluster::plan(1, &[]);
         for output in restore(&plan, &wrong, &[]) {
@@ -186,7 +186,7 @@ fn a_damaged_or_truncated_backup_is_rejected() {
         }
         assert!(!plan.servers[0].data.exists(), "nothing is left behind");
     }
-    let nowhere = snapshot(&["status", "/no/such/file"]);
+    let nowhere = snapshot(&["show", "/no/such/file"]);
     assert_eq!(code(&nowhere), Some(1), "{nowhere:?}");
 }
 
@@ -213,17 +213,21 @@ fn etcdctl_and_the_gateway_save_the_same_backup() {
         .expect("etcdctl runs");
     assert!(output.status.success(), "{output:?}");
     let ours = folder.path().join("ours");
-    prints(&server.endpoint(), &["snapshot", "save", "--format=etcd", &ours.display().to_string()]);
+    prints(
+        &server.endpoint(),
+        &["server", "snapshot", "save", "--format=etcd", &ours.display().to_string()],
+    );
     assert_eq!(fs::read(&by_etcdctl).expect("readable"), fs::read(&ours).expect("readable"));
     assert_eq!(status(&by_etcdctl)["keys"], json!(3));
 
-    // The first release of `althing snapshot save` sends this request, and reads only this format.
+    // This client has tonic's user agent, as the crate `etcd-client` has.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let first = runtime.expect("a runtime").block_on(async {
         let stream = MaintenanceClient::new(server.channel()).snapshot(SnapshotRequest {}).await;
         stream.expect("a snapshot is served").into_inner().message().await
     });
-    assert!(first.expect("a message").expect("a message").blob.starts_with(b"althing backup 1"));
+    let first = first.expect("a message").expect("a message").blob;
+    assert!(!first.is_empty() && fs::read(&by_etcdctl).expect("readable").starts_with(&first));
 
     let (code, lines) =
         http(server.client, "POST", "/v3/maintenance/snapshot", "{}").expect("a response");
@@ -241,8 +245,10 @@ fn a_restarted_node_without_a_leader_serves_no_stale_state() {
     cluster.servers.iter_mut().for_each(Server::kill);
     cluster.servers[0].start();
     let endpoint = cluster.servers[0].endpoint();
-    wait_until("it listens", || run(&endpoint, &["status"], b"").status.code() != Some(5));
-    let save = ["snapshot", "save", &file.display().to_string()];
+    wait_until("it listens", || {
+        run(&endpoint, &["server", "status"], b"").status.code() != Some(5)
+    });
+    let save = ["server", "snapshot", "save", &file.display().to_string()];
     for asked in [&["kv", "get", "kept", "--serializable"][..], &save] {
         let output = run(&endpoint, &[asked, &["--timeout", "20s"]].concat(), b"");
         assert_eq!(code(&output), Some(7), "there is no leader: {output:?}");
@@ -280,12 +286,12 @@ fn a_single_restored_node_is_rejected_by_its_peers() {
     for value in 0..20 {
         prints(&endpoints, &["kv", "put", "kept", &value.to_string()]);
     }
-    prints(&endpoints, &["snapshot", "save", &file.display().to_string()]);
+    prints(&endpoints, &["server", "snapshot", "save", &file.display().to_string()]);
     let lost = &mut cluster.servers[2];
     lost.kill();
     fs::remove_dir_all(&lost.data).expect("the test owns it");
     let mut command = althing();
-    command.args(["snapshot", "restore"]).arg(&file).args(&lost.arguments()[1..]);
+    command.args(["server", "snapshot", "restore"]).arg(&file).args(&lost.arguments()[1..]);
     let output = command.output().expect("the binary starts");
     assert_eq!(code(&output), Some(0), "{output:?}");
     lost.start();

@@ -25,7 +25,14 @@ fn a_flag_beats_a_variable_and_deletions_name_their_store() {
         let url = format!("etcd://{address}{options}");
         feed(site.command(line, "").env("ALTHING_ENGINE", url), b"")
     };
-    for line in ["status", "health", "member list", "lease list", "jobs", "txn list"] {
+    for line in [
+        "server status",
+        "server health",
+        "server member list",
+        "server lease list",
+        "job list",
+        "txn list",
+    ] {
         assert_eq!(code(&on_cluster(line, "")), Some(0), "{line}");
     }
     site.prints(&format!("kv put key other --engine etcd://{address}?prefix=app"));
@@ -36,7 +43,7 @@ fn a_flag_beats_a_variable_and_deletions_name_their_store() {
         ("kv get key", 3),
         ("kv get key -o json", 3),
         ("queue delete mail -o json", 0),
-        ("jobs failed absent", 3),
+        ("job failed absent", 3),
         ("fetch absent --wait 10ms", 5),
     ] {
         let output = on_cluster(line, "");
@@ -117,10 +124,13 @@ fn tls_and_a_login_take_effect_beside_an_engine() {
     let run = |line: &str| {
         site.feed(&format!("{line} --engine etcd://{}", cluster.endpoints()), "hunter2\n")
     };
-    site.prints("certificate authority --folder .");
+    site.prints("server certificate authority --folder .");
     assert_ne!(code(&run("queue send mail a --cacert ca.crt --timeout 1s")), Some(0));
-    for line in ["user add root --new-password-file -", "user grant-role root root", "auth enable"]
-    {
+    for line in [
+        "server user add root --new-password-file -",
+        "server user grant-role root root",
+        "server auth enable",
+    ] {
         let output = run(line);
         assert!(output.status.success(), "{line}: {output:?}");
     }
@@ -135,7 +145,7 @@ fn a_flag_without_an_effect_stops_the_command() {
     let closed = format!("127.0.0.1:{}", free_port());
     for line in [
         "queue list --cacert ca.crt",
-        "jobs --user app",
+        "job --user app",
         "outbox init --from sqlite:a.db --cacert ca.crt",
         &format!("outbox init --from sqlite:a.db --endpoints {closed}"),
         &format!("txn orphans --database a=postgres://{closed}/a --cacert ca.crt"),
@@ -174,7 +184,8 @@ async fn a_variable_of_libpq_takes_effect_or_stops_the_command() {
 #[test]
 fn a_damaged_default_revocation_list_of_libpq_gets_a_warning() {
     let (code, _, errors) = Site::new().enter(&format!(
-        "althing certificate authority --folder .postgresql; cp .postgresql/{{ca,root}}.crt; \
+        "althing server certificate authority --folder .postgresql; \
+         cp .postgresql/{{ca,root}}.crt; \
          echo damaged >.postgresql/root.crl; \
          HOME=$PWD althing kv get a --engine postgres://127.0.0.1:{}/a",
         free_port()

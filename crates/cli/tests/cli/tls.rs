@@ -31,7 +31,7 @@ impl Certificates {
 
     fn make(&self, arguments: &[&str]) {
         let made = althing()
-            .args(["certificate"])
+            .args(["server", "certificate"])
             .args(arguments)
             .arg("--folder")
             .arg(self.0.path())
@@ -126,7 +126,7 @@ fn a_tls_cluster_requires_a_client_certificate() {
     });
     let put = certificates.run(&endpoints, &["kv", "put", "a", "b"]);
     assert_eq!(code(&put), Some(0), "{put:?}");
-    let status = certificates.run(&endpoints, &["status", "-o", "raw"]);
+    let status = certificates.run(&endpoints, &["server", "status", "-o", "raw"]);
     assert_eq!(String::from_utf8_lossy(&status.stdout).matches("follower").count(), 2);
 
     for command in [&["kv", "get", "a"][..], &["lock", "a", "--no-wait", "--", "true"]] {
@@ -181,10 +181,10 @@ fn a_certificate_identifies_its_user() {
     let stranger = run_as("app", &["kv", "get", "a"]);
     assert_eq!(code(&stranger), Some(8), "the certificate names no user: {stranger:?}");
     for arguments in [
-        &["role", "add", "reader"][..],
-        &["role", "grant-permission", "reader", "read", "a"],
-        &["user", "add", "app", "--no-password"],
-        &["user", "grant-role", "app", "reader"],
+        &["server", "role", "add", "reader"][..],
+        &["server", "role", "grant-permission", "reader", "read", "a"],
+        &["server", "user", "add", "app", "--no-password"],
+        &["server", "user", "grant-role", "app", "reader"],
     ] {
         let output = run_as("root", arguments);
         assert_eq!(code(&output), Some(0), "{arguments:?}: {output:?}");
@@ -367,7 +367,7 @@ fn unusable_files_are_named() {
         (&["--cert", &certificates.text("app.crt")], "--key is missing"),
         (&["--cacert", &certificates.text("app.key")], "--cacert holds no certificate"),
     ] {
-        let output = with_endpoints("127.0.0.1:1", &["status"])
+        let output = with_endpoints("127.0.0.1:1", &["server", "status"])
             .args(arguments)
             .output()
             .expect("the binary starts");
@@ -383,7 +383,12 @@ fn a_ca_is_never_replaced_and_keys_are_private() {
     let certificates = Certificates::new();
     let run = |arguments: &[&str]| {
         let mut command = althing();
-        command.arg("certificate").args(arguments).arg("--folder").arg(certificates.0.path());
+        command
+            .arg("server")
+            .arg("certificate")
+            .args(arguments)
+            .arg("--folder")
+            .arg(certificates.0.path());
         command.output().expect("the binary starts")
     };
     for arguments in [&["authority"][..], &["client", "app"]] {

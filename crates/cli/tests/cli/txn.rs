@@ -238,12 +238,12 @@ fn commands_report_their_result_as_json() {
     };
     assert_eq!(printed(&["submit", "trip", plan]), (Some(0), json!({ "submitted": "trip" })));
     assert_eq!(printed(&["cancel", "trip"]), (Some(0), json!({ "cancelled": "trip" })));
-    let (code, failure) = printed(&["forget", "trip"]);
+    let (code, failure) = printed(&["delete", "trip"]);
     assert_eq!(
         (code, &failure["message"]),
         (Some(10), &json!("transaction trip has not finished"))
     );
-    for word in ["cancel", "forget", "show"] {
+    for word in ["cancel", "delete", "show"] {
         let (code, failure) = printed(&[word, "nothing"]);
         assert_eq!((code, &failure["code"]), (Some(3), &json!(3)), "{word}: {failure}");
     }
@@ -295,7 +295,7 @@ async fn reservations_are_confirmed_or_cancelled_over_http() {
     // A web page must not be able to decide a transaction.
     let page = client.post(format!("{base}/deep/confirm")).header("origin", "https://page.test");
     assert_eq!(page.send().await.expect("a response").status(), 403);
-    prints(&["txn", "forget", "trip", "--engine", &engine]);
+    prints(&["txn", "delete", "trip", "--engine", &engine]);
     assert_eq!(run(&["txn", "show", "trip", "--engine", &engine]).status.code(), Some(3));
 }
 

@@ -51,14 +51,22 @@ impl Shell<'_> {
     /// write `b`. Enables authentication.
     fn begin(&self) {
         for name in ["root", "ann"] {
-            self.done("", &["user", "add", name, "--new-password-file", "-"], &format!("{name}\n"));
+            self.done(
+                "",
+                &["server", "user", "add", name, "--new-password-file", "-"],
+                &format!("{name}\n"),
+            );
         }
-        self.done("", &["role", "add", "reader"], "");
-        self.done("", &["role", "grant-permission", "reader", "read", "a/", "--prefix"], "");
-        self.done("", &["role", "grant-permission", "reader", "readwrite", "b"], "");
-        self.done("", &["user", "grant-role", "ann", "reader"], "");
-        self.done("", &["user", "grant-role", "root", "root"], "");
-        self.done("", &["auth", "enable"], "");
+        self.done("", &["server", "role", "add", "reader"], "");
+        self.done(
+            "",
+            &["server", "role", "grant-permission", "reader", "read", "a/", "--prefix"],
+            "",
+        );
+        self.done("", &["server", "role", "grant-permission", "reader", "readwrite", "b"], "");
+        self.done("", &["server", "user", "grant-role", "ann", "reader"], "");
+        self.done("", &["server", "user", "grant-role", "root", "root"], "");
+        self.done("", &["server", "auth", "enable"], "");
     }
 }
 
@@ -73,10 +81,10 @@ fn permissions_are_enforced(system: System) {
         &["kv", "get", "c"],
         &["kv", "get", "", "--prefix"],
         &["kv", "del", "a/1"],
-        &["user", "list"],
-        &["role", "delete", "reader"],
-        &["auth", "disable"],
-        &["watch", "c"],
+        &["server", "user", "list"],
+        &["server", "role", "delete", "reader"],
+        &["server", "auth", "disable"],
+        &["kv", "watch", "c"],
         &["lock", "c", "--", "true"],
     ] {
         let refused = shell.denied("ann", arguments);
@@ -86,18 +94,18 @@ fn permissions_are_enforced(system: System) {
     assert!(refused["hint"].as_str().is_some_and(|hint| hint.contains("--user")), "{refused}");
     let wrong = run_as(&system.endpoint, "ann", "wrong", &["kv", "get", "a/1"], "");
     assert_eq!(code(&wrong), Some(8), "{wrong:?}");
-    shell.done("", &["health"], "");
+    shell.done("", &["server", "health"], "");
     watches_and_locks(&system);
-    shell.done("root", &["auth", "disable"], "");
+    shell.done("root", &["server", "auth", "disable"], "");
     shell.done("", &["kv", "put", "c", "public"], "");
 }
 
 fn watches_and_locks(system: &System) {
     let shell = Shell { endpoints: &system.endpoint };
-    let seen = ["watch", "a/", "--prefix", "--revision", "2", "--events", "1"];
+    let seen = ["kv", "watch", "a/", "--prefix", "--revision", "2", "--events", "1"];
     let printed = run_as(&system.endpoint, "ann", "ann", &seen, "");
     assert_eq!(code(&printed), Some(0), "{printed:?}");
-    let grant = ["role", "grant-permission", "reader", "readwrite", "lock/", "--prefix"];
+    let grant = ["server", "role", "grant-permission", "reader", "readwrite", "lock/", "--prefix"];
     shell.done("root", &grant, "");
     let held = run_as(&system.endpoint, "ann", "ann", &["lock", "lock/x", "--", "true"], "");
     assert_eq!(code(&held), Some(0), "{held:?}");
@@ -107,43 +115,49 @@ fn watches_and_locks(system: &System) {
 fn permission_on_a_lock_suffices_to_list_it(system: System) {
     let shell = Shell { endpoints: &system.endpoint };
     shell.begin();
-    let grant = ["role", "grant-permission", "reader", "readwrite", "job/", "--prefix"];
+    let grant = ["server", "role", "grant-permission", "reader", "readwrite", "job/", "--prefix"];
     shell.done("root", &grant, "");
     // Another user's lock, whose lease ann may not inspect.
     let other = run_as(&system.endpoint, "root", "root", &["lock", "other", "--", "true"], "");
     assert_eq!(code(&other), Some(0), "{other:?}");
     let program = env!("CARGO_BIN_EXE_althing");
     let held = ["lock", "job", "--", program, "--endpoints", &system.endpoint];
-    let look = ["--user", "ann", "-o", "json", "locks", "job"];
+    let look = ["--user", "ann", "-o", "json", "lock", "list", "job"];
     let held = shell.done("ann", &[&held[..], &look].concat(), "");
     assert_eq!(held["lines"][0]["places"][0]["state"], json!("holds"), "{held}");
-    let free = shell.done("ann", &["locks", "job"], "");
+    let free = shell.done("ann", &["lock", "list", "job"], "");
     assert_eq!(free["lines"], json!([]), "the lock is free again");
-    shell.denied("ann", &["locks", "other"]);
+    shell.denied("ann", &["lock", "list", "other"]);
 }
 
 fn users_and_roles_are_listed_and_deleted(system: System) {
     let shell = Shell { endpoints: &system.endpoint };
     shell.begin();
-    assert_eq!(shell.done("root", &["user", "list"], ""), json!({ "users": ["ann", "root"] }));
-    assert_eq!(shell.done("ann", &["user", "get", "ann"], ""), json!({ "roles": ["reader"] }));
-    let role = shell.done("ann", &["role", "get", "reader"], "");
+    assert_eq!(
+        shell.done("root", &["server", "user", "list"], ""),
+        json!({ "users": ["ann", "root"] })
+    );
+    assert_eq!(
+        shell.done("ann", &["server", "user", "get", "ann"], ""),
+        json!({ "roles": ["reader"] })
+    );
+    let role = shell.done("ann", &["server", "role", "get", "reader"], "");
     let rights = json!([
         { "access": "read", "key": "a/", "range_end": "a0" },
         { "access": "readwrite", "key": "b", "range_end": "" },
     ]);
     assert_eq!(role, json!({ "role": "reader", "permissions": rights }));
-    let revoke = ["role", "revoke-permission", "reader", "a/", "--prefix"];
+    let revoke = ["server", "role", "revoke-permission", "reader", "a/", "--prefix"];
     shell.done("root", &revoke, "");
     shell.denied("ann", &["kv", "get", "a/1"]);
-    shell.done("root", &["user", "revoke-role", "ann", "reader"], "");
+    shell.done("root", &["server", "user", "revoke-role", "ann", "reader"], "");
     shell.denied("ann", &["kv", "put", "b", ""]);
-    let new = ["user", "passwd", "ann", "--new-password-file", "-"];
+    let new = ["server", "user", "passwd", "ann", "--new-password-file", "-"];
     shell.done("root", &new, "another\n");
-    shell.denied("ann", &["user", "get", "ann"]);
-    shell.done("root", &["user", "delete", "ann"], "");
-    shell.done("root", &["role", "delete", "reader"], "");
-    let taken = run_as(&system.endpoint, "root", "root", &["user", "delete", "root"], "");
+    shell.denied("ann", &["server", "user", "get", "ann"]);
+    shell.done("root", &["server", "user", "delete", "ann"], "");
+    shell.done("root", &["server", "role", "delete", "reader"], "");
+    let taken = run_as(&system.endpoint, "root", "root", &["server", "user", "delete", "root"], "");
     assert_eq!(code(&taken), Some(1), "{taken:?}");
 }
 
@@ -155,14 +169,16 @@ fn a_password_comes_from_anywhere_but_the_command_line() {
     let mut file = NamedTempFile::new().expect("a temporary file");
     writeln!(file, "ann").expect("it can be written");
     let path = file.path().display().to_string();
-    let by_file = ["--user", "ann", "--password-file", &path, "user", "get", "ann"];
+    let by_file = ["--user", "ann", "--password-file", &path, "server", "user", "get", "ann"];
     let output = run_as(&system.endpoint, "", "", &by_file, "");
     assert_eq!(code(&output), Some(0), "{output:?}");
-    let named = run_as(&system.endpoint, "", "", &["--user", "ann:ann", "user", "list"], "");
+    let named =
+        run_as(&system.endpoint, "", "", &["--user", "ann:ann", "server", "user", "list"], "");
     assert_eq!(code(&named), Some(2), "{named:?}");
-    let missing = run_as(&system.endpoint, "", "", &["--user", "ann", "user", "list"], "");
+    let missing =
+        run_as(&system.endpoint, "", "", &["--user", "ann", "server", "user", "list"], "");
     assert_eq!(code(&missing), Some(2), "there is no terminal for a prompt: {missing:?}");
-    let empty = ["user", "add", "bob", "--new-password-file", "-"];
+    let empty = ["server", "user", "add", "bob", "--new-password-file", "-"];
     assert_eq!(code(&run_as(&system.endpoint, "root", "root", &empty, "\n")), Some(2));
 }
 
@@ -191,7 +207,7 @@ fn permissions_survive_restarts_elections_and_snapshots() {
         one.done("ann", &["kv", "get", "a/1"], "");
         one.denied("ann", &["kv", "put", "a/1", "two"]);
         one.denied("", &["kv", "get", "a/1"]);
-        assert_eq!(one.done("root", &["auth", "status"], "")["enabled"], json!(true));
+        assert_eq!(one.done("root", &["server", "auth", "status"], "")["enabled"], json!(true));
     }
 }
 
@@ -200,7 +216,7 @@ fn the_status_shows_which_nodes_are_up_without_a_login() {
     let mut cluster = Cluster::start(3, &[]);
     let endpoints = cluster.endpoints();
     Shell { endpoints: &endpoints }.begin();
-    let status = |user| run_as(&endpoints, user, user, &["status"], "");
+    let status = |user| run_as(&endpoints, user, user, &["server", "status"], "");
     let has_roles = |output: &Output, roles: [&str; 3]| {
         let document = json_of(output);
         (0..3).all(|node| document["nodes"][node]["role"] == roles[node])

@@ -1,4 +1,4 @@
-//! `althing watch` against real servers, including server crashes.
+//! `althing kv watch` against real servers, including server crashes.
 
 use althing_etcd_api::etcdserverpb::CompactionRequest;
 use althing_etcd_api::etcdserverpb::kv_client::KvClient;
@@ -37,7 +37,7 @@ fn changes_are_printed_in_each_format_and_with_each_filter(system: System) {
     put(&system, "x", "outside");
     let from = first.to_string();
     let watch =
-        |more: &[&str]| system.prints(&[&["watch", "--revision", &from][..], more].concat());
+        |more: &[&str]| system.prints(&[&["kv", "watch", "--revision", &from][..], more].concat());
 
     assert_eq!(
         watch(&["--prefix", "w/", "--events", "4"]),
@@ -69,7 +69,7 @@ fn changes_are_printed_in_each_format_and_with_each_filter(system: System) {
 }
 
 fn a_change_is_printed_immediately(system: System) {
-    let mut watch = system.start(&["watch", "greeting", "-o", "json"]);
+    let mut watch = system.start(&["kv", "watch", "greeting", "-o", "json"]);
     // The watch starts at the current revision, at an unknown moment. Write until it reports an
     // event.
     let mut count = 0;
@@ -98,14 +98,14 @@ fn a_command_is_run_for_each_change(system: System) {
     let from = first.to_string();
     let script = "echo \"$ALTHING_WATCH_TYPE $ALTHING_WATCH_KEY=$ALTHING_WATCH_VALUE \
                   $ALTHING_WATCH_REVISION\"";
-    let watch = ["watch", "--prefix", "c/", "--revision", &from, "--events", "2", "--"];
+    let watch = ["kv", "watch", "--prefix", "c/", "--revision", &from, "--events", "2", "--"];
     let printed = system.prints(&[&watch[..], &["sh", "-c", script]].concat());
     assert_eq!(printed, format!("PUT c/1=a b {first}\nPUT c/2=* {}\n", first + 1));
 
     // A value with a NUL byte cannot go into the environment. The command must still run.
     system.json(0, &["kv", "put", "c/3", "-"], b"a\0b");
     let from = (first + 2).to_string();
-    let binary = ["watch", "--prefix", "c/", "--revision", &from, "--events", "1", "--"];
+    let binary = ["kv", "watch", "--prefix", "c/", "--revision", &from, "--events", "1", "--"];
     let printed = system.prints(&[&binary[..], &["sh", "-c", script]].concat());
     assert_eq!(printed, format!("PUT c/3= {from}\n"));
     let warned = support::stderr(&system.run(&[&binary[..], &["true"]].concat()));
@@ -124,7 +124,7 @@ fn a_watch_resumes_after_a_server_crash(mut system: System) {
     // No server listens at the first endpoint.
     let endpoints = format!("{dead},{}", system.endpoint);
     let from = (first + 1).to_string();
-    let arguments = ["watch", "--prefix", "r/", "--revision", &from, "-o", "json"];
+    let arguments = ["kv", "watch", "--prefix", "r/", "--revision", &from, "-o", "json"];
     let watch = Background::start(&endpoints, &arguments);
     let mut number = 0;
     for _ in 0..3 {
@@ -148,7 +148,7 @@ fn a_watch_resumes_after_a_server_crash(mut system: System) {
 }
 
 fn a_watch_without_events_resumes_from_its_start_revision(mut system: System) {
-    let watch = system.start(&["watch", "quiet", "-o", "table"]);
+    let watch = system.start(&["kv", "watch", "quiet", "-o", "table"]);
     assert!(watch.line().starts_with("EVENT"), "the header shows that the watch has started");
     watch.signal(Signal::STOP);
     system.kill();
@@ -166,7 +166,7 @@ fn a_compacted_revision_is_reported_with_a_hint(mut system: System) {
     let third = put(&system, "f", "3");
     compact(&system, third);
     let from = first.to_string();
-    let printed = system.json(1, &["watch", "f", "--revision", &from], b"");
+    let printed = system.json(1, &["kv", "watch", "f", "--revision", &from], b"");
     let expected =
         format!("revision {first} is no longer available: the history was compacted up to {third}");
     assert_eq!(printed["message"], json!(expected));
@@ -174,11 +174,14 @@ fn a_compacted_revision_is_reported_with_a_hint(mut system: System) {
     assert!(hint.contains(&format!("--revision {third}")), "{hint}");
     // The suggested revision works.
     let from = third.to_string();
-    assert_eq!(system.prints(&["watch", "f", "--revision", &from, "--events", "1"]), "PUT\nf\n3\n");
+    assert_eq!(
+        system.prints(&["kv", "watch", "f", "--revision", &from, "--events", "1"]),
+        "PUT\nf\n3\n"
+    );
 
     // The same error occurs if the compaction happens while the watch is disconnected.
     let from = (third + 1).to_string();
-    let mut watch = system.start(&["watch", "f", "--revision", &from]);
+    let mut watch = system.start(&["kv", "watch", "f", "--revision", &from]);
     put(&system, "f", "4");
     assert_eq!(watch.line(), "PUT");
     watch.signal(Signal::STOP);
@@ -199,7 +202,8 @@ fn a_watch_fails_if_the_revision_goes_back() {
     let new = System::althing();
     put(&old, "a", "1");
     let endpoints = format!("{},{}", old.endpoint, new.endpoint);
-    let mut watch = Background::start(&endpoints, &["watch", "a", "--revision", "2", "-o", "json"]);
+    let mut watch =
+        Background::start(&endpoints, &["kv", "watch", "a", "--revision", "2", "-o", "json"]);
     assert_eq!(watch.json()["revision"], 2);
 
     old.kill();
@@ -217,7 +221,8 @@ fn a_watch_warns_of_another_cluster_that_is_ahead() {
         assert!(support::run(&new.endpoints(), &["kv", "put", "b", "1"], b"").status.success());
     }
     let endpoints = format!("{},{}", old.endpoint, new.endpoints());
-    let watch = Background::start(&endpoints, &["watch", "a", "--revision", "2", "-o", "json"]);
+    let watch =
+        Background::start(&endpoints, &["kv", "watch", "a", "--revision", "2", "-o", "json"]);
     assert_eq!(watch.json()["revision"], 2);
 
     old.kill();
@@ -229,17 +234,18 @@ fn a_watch_warns_of_another_cluster_that_is_ahead() {
 fn a_failure_at_an_existing_key_advises_no_revision() {
     let system = System::althing();
     put(&system, "a", "1");
-    let failed = support::run(&system.endpoint, &["watch", "a", "--initial", "--", "false"], b"");
+    let failed =
+        support::run(&system.endpoint, &["kv", "watch", "a", "--initial", "--", "false"], b"");
     assert!(support::stderr(&failed).contains("a new watch with --initial"), "{failed:?}");
 }
 
 #[test]
 fn a_watch_that_cannot_begin_says_why() {
     let dead = format!("127.0.0.1:{}", free_port());
-    let output = support::run(&dead, &["watch", "a"], b"");
+    let output = support::run(&dead, &["kv", "watch", "a"], b"");
     assert_eq!(output.status.code(), Some(5), "{output:?}");
     let printed = String::from_utf8_lossy(&output.stderr);
     assert!(printed.contains(&dead), "{printed}");
-    let output = support::run(&dead, &["watch", "a", "--no-put", "--no-delete"], b"");
+    let output = support::run(&dead, &["kv", "watch", "a", "--no-put", "--no-delete"], b"");
     assert_eq!(output.status.code(), Some(2), "{output:?}");
 }

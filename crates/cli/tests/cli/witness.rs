@@ -11,7 +11,7 @@ fn works(cluster: &Cluster, arguments: &[&str]) -> bool {
 
 /// Returns the nodes from `althing server status`.
 fn nodes(cluster: &Cluster) -> Vec<Value> {
-    let output = run(&cluster.endpoints(), &["status", "-o", "json"], b"");
+    let output = run(&cluster.endpoints(), &["server", "status", "-o", "json"], b"");
     let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     status["nodes"].as_array().cloned().unwrap_or_default()
 }
@@ -31,12 +31,13 @@ fn add_witness(cluster: &mut Cluster, protocol: &str) -> usize {
         let server = &cluster.servers[witness];
         (format!("127.0.0.1:{}", server.peer), server.endpoint())
     };
-    let add = ["member", "add", "n3", "--peer", &peer, "--client", &client, "--witness"];
+    let add = ["server", "member", "add", "n3", "--peer", &peer, "--client", &client, "--witness"];
     let added = run(&cluster.servers[0].endpoint(), &add, b"");
     assert_eq!(code(&added), Some(0), "{added:?}");
     cluster.servers[witness].start();
     wait_until("the witness votes", || {
-        let list = run(&cluster.servers[0].endpoint(), &["member", "list", "-o", "raw"], b"");
+        let list =
+            run(&cluster.servers[0].endpoint(), &["server", "member", "list", "-o", "raw"], b"");
         let list = String::from_utf8_lossy(&list.stdout).into_owned();
         list.lines().any(|line| line.starts_with("n3\t") && line.contains("\twitness\t"))
     });
@@ -61,7 +62,7 @@ fn survives_any_single_failure(protocol: &str) {
 
     // etcd clients assume that every member with a client URL serves keys, so the witness lists
     // none.
-    let list = run(&cluster.endpoints(), &["member", "list", "-o", "json"], b"");
+    let list = run(&cluster.endpoints(), &["server", "member", "list", "-o", "json"], b"");
     let list: Value = serde_json::from_slice(&list.stdout).expect("JSON");
     let asked = http(cluster.servers[0].client, "POST", "/v3/cluster/member/list", "{}");
     let (_, asked) = asked.expect("the process runs");
@@ -84,7 +85,7 @@ fn survives_any_single_failure(protocol: &str) {
     }
     let (_, metrics) = http_get(server.client, "/metrics").expect("the process runs");
     assert!(metrics.contains("althing_server_is_witness 1"), "{metrics}");
-    let removed = run(&server.endpoint(), &["member", "remove", "n1"], b"");
+    let removed = run(&server.endpoint(), &["server", "member", "remove", "n1"], b"");
     assert_ne!(code(&removed), Some(0), "a witness cannot check permissions");
 }
 

@@ -13,7 +13,7 @@ fn stdout_of(cluster: &Cluster, node: usize, arguments: &[&str]) -> String {
 async fn two_of_five_write_and_four_elect() {
     let mut cluster = Cluster::start(5, &["--write-quorum", "2"]);
     let leader = cluster.wait_for_leader().await;
-    let table = stdout_of(&cluster, leader, &["status", "-o", "table"]);
+    let table = stdout_of(&cluster, leader, &["server", "status", "-o", "table"]);
     let expected = "write quorum 2, election quorum 4";
     assert!(table.contains(expected), "{table}");
 
@@ -42,7 +42,8 @@ async fn two_of_five_write_and_four_elect() {
     cluster.servers[leader].set("--write-quorum", "2".to_owned());
     cluster.servers[leader].start();
     wait_until("all five nodes are healthy", || {
-        let output = run(&cluster.servers[keeper].endpoint(), &["status", "-o", "json"], b"");
+        let output =
+            run(&cluster.servers[keeper].endpoint(), &["server", "status", "-o", "json"], b"");
         String::from_utf8_lossy(&output.stdout).matches("\"errors\":[]").count() == 5
     });
 }

@@ -225,7 +225,7 @@ def restore(release: Release, writer: "Writer", file: str) -> None:
 
 
 def create_secrets() -> None:
-    run(f"althing certificate node tls --hosts db.{DOMAIN},*.db-peers.{DOMAIN}")
+    run(f"althing server certificate node tls --hosts db.{DOMAIN},*.db-peers.{DOMAIN}")
     files = {it: CA.with_name(it).read_text() for it in ["ca.crt", "tls.crt", "tls.key"]}
     create("secrets", "tls", stringData=files)
     create("secrets", "root", stringData={"password": PASSWORD})

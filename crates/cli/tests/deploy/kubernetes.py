@@ -24,8 +24,8 @@ CA = Path("certificates/ca.crt")
 
 def start_api_server() -> None:
     ZONES.append(lambda name: [HUB] if name == SERVER else [])
-    run("althing certificate authority")
-    run(f"althing certificate node api --hosts {SERVER}")
+    run("althing server certificate authority")
+    run(f"althing server certificate node api --hosts {SERVER}")
     Path("tokens.csv").write_text("test,admin,1,system:masters\n")
     server = f"""kube-apiserver --etcd-servers=http://127.0.0.1:2379 --secure-port=443
         --advertise-address={HUB} --token-auth-file=tokens.csv --authorization-mode=RBAC

@@ -17,7 +17,7 @@ from typing import Any
 
 from members import PATIENCE_SECONDS, Member, attempt, planned, sh, started, until
 
-FOLDERS = ["new", "switched", "upgraded", "switched by a release"]
+FOLDERS = ["new", "switched", "upgraded"]
 READY = "ready to serve client requests"
 TIMING = "--election-timeout=300 --heartbeat-interval=30"
 # A node that has no leader by then is probed again after the next step.
@@ -62,7 +62,7 @@ class Day:
 
     def take_a_step(self) -> None:
         steps = [self.force, self.restore] * 2
-        steps += [self.crash, self.wipe, self.replace, self.finish_switch, self.revert_unit]
+        steps += [self.crash, self.wipe, self.replace, self.revert_unit]
         steps += [self.undo] * 3 * bool(self.saved)
         steps += [self.go_back] * self.was_forced
         steps += [self.start_all] * 4 * self.was_killed
@@ -91,7 +91,6 @@ class Day:
     def restore(self, _: Member) -> None:
         members = self.all_or_a_slip()
         is_alone = self.slips()
-        # Released manuals move the old `member` out of the data folder.
         stays = self.chance.random() < 0.5
         for member in members:
             member.kill()
@@ -137,15 +136,6 @@ class Day:
             member.kill()
         sh("rm -f n?/removed n?/member/althing/removed")
         self.start(*others)
-
-    def finish_switch(self, member: Member) -> None:
-        """Either way must keep the node's writes."""
-        member.kill()
-        if self.slips() and Path(member.name, "identity").exists():
-            sh(f"rm -rf {member.name}/member")
-        else:
-            self.flags[member] += " --move-into-member"
-        self.start(member)
 
     def revert_unit(self, member: Member) -> None:
         """Where a node has served, etcd must not start, unless it has data of its own there."""
@@ -222,14 +212,17 @@ def prepared(folders: str) -> list[Member]:
         if is_switch:
             names = f"--data {member.name} --name {member.name} --initial-cluster {listed}"
             sh(f"$SERVER import switch.db {names}")
-        if folders != "switched":
+        if folders == "upgraded":
             member.lay_out_as_released()
     return members
 
 
 def keys_in(folder: str) -> set[str]:
     """Returns the writes that a backup of the stopped node has."""
-    if attempt(f"rm -f dump.db; $SERVER snapshot save dump.db --data {folder}").returncode != 0:
+    if (
+        attempt(f"rm -f dump.db; $SERVER server snapshot save dump.db --data {folder}").returncode
+        != 0
+    ):
         return set()
     return {key.decode() for key in re.findall(rb"write-\d{4}", Path("dump.db").read_bytes())}
 

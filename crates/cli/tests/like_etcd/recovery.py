@@ -161,7 +161,7 @@ def an_interrupted_import_starts_no_empty_cluster() -> None:
         sh(f"rm -r n1; mkdir -p n1/{draft}")
         one.start()
         assert one.process.wait(PATIENCE_SECONDS) == 1
-        sh("$SERVER import backup.db --data n1 --name n1")
+        sh("$SERVER server import backup.db --data n1 --name n1")
         assert started([one])[0].value() == "saved"
         one.stop()
 
@@ -246,18 +246,18 @@ def an_interrupted_restore_is_finished() -> None:
     one = stopped_with_backup()
     started([one])[0].ctl("put key later")
     one.stop()
-    one.lay_out_as_released()
     sh("cp backup.db n1")
-    sh("etcdutl snapshot restore backup.db --data-dir new; mv new/member n1")
+    sh("etcdutl snapshot restore backup.db --data-dir new")
+    sh("rm -r n1/member/snap n1/member/wal; mv new/member/* n1/member")
     sh("touch n1/member/althing.new; mount --bind n1/backup.db n1/member/althing.new")
     one.start()
     assert one.process.wait(PATIENCE_SECONDS) == 1
     sh("umount n1/member/althing.new")
     # A mount point cannot be moved.
-    sh("mount --bind n1/identity n1/identity")
+    sh("mount --bind n1/member/althing n1/member/althing")
     one.start()
     assert one.process.wait(PATIENCE_SECONDS) == 1
-    sh("umount n1/identity")
+    sh("umount n1/member/althing")
     assert started([one])[0].value() == "saved"
     one.stop()
     assert sorted(it.name for it in Path("n1").iterdir()) == ["backup.db", "member", "set-aside"]
@@ -292,17 +292,16 @@ def a_switched_cluster_moves_into_member() -> None:
     listed = ",".join(f"{it.name}={it.ip}:2380" for it in members)
     for it in members:
         it.stop()
-        sh(f"$SERVER import backup.db --data {it.name} --name {it.name} --initial-cluster {listed}")
+        own = f"--data {it.name} --name {it.name}"
+        sh(f"$SERVER server import backup.db {own} --initial-cluster {listed}")
         it.lay_out_as_released()
-    started(members)[0].logs("--move-into-member")
-    before = members[0].ctl("member list")
+        it.start()
+        assert it.process.wait(PATIENCE_SECONDS) == 11
+        assert "--move-into-member" in it.log()
+    started(members, "--move-into-member")[0].ctl("put key n3")
     for it in members:
-        it.ctl(f"put key {it.name}")
-        it.kill()
-        assert started([it], "--move-into-member")[0].value() == it.name
         assert sh(f"ls {it.name}").split() == ["member", "set-aside"]
         sh(f"etcdutl snapshot status {it.name}/set-aside/move-*/member/snap/db")
-    assert members[0].ctl("member list") == before
     members[0].kill()
     for flags in ["", "--wal-dir=log"]:
         members[0].start(flags, server="etcd")
@@ -315,27 +314,14 @@ def a_switched_cluster_moves_into_member() -> None:
         assert started(members, "--move-into-member")[0].value() == value
 
 
-def an_upgraded_node_moves_unless_a_released_step_could_delete_it() -> None:
+def a_node_beside_member_moves_at_its_first_start() -> None:
     one = stopped_with_backup()
     one.lay_out_as_released()
-    sh("mv n1/cluster identity-record")
-    assert started([one])[0].value() == "saved"
-    one.logs("the cluster identity is")
-    one.stop()
-    assert Path("n1/identity").exists(), "it could go back to a version without identities"
-    one.start(server="etcd")
-    assert one.process.wait(PATIENCE_SECONDS) != 0
-
     assert started([one])[0].value() == "saved"
     one.stop()
     assert sh("ls n1") == "member"
-
-    sh("rm -r n1")
-    switched(one).lay_out_as_released()
-    for _ in range(3):
-        assert started([one])[0].value() == "imported"
-        one.stop()
-        sh("rm -r n1/member")
+    one.start(server="etcd")
+    assert one.process.wait(PATIENCE_SECONDS) != 0
 
 
 def a_switched_node_without_member_starts_no_empty_cluster() -> None:
@@ -345,25 +331,6 @@ def a_switched_node_without_member_starts_no_empty_cluster() -> None:
     assert one.process.wait(PATIENCE_SECONDS) == 11
     sh("mv moved n1/member")
     assert started([one])[0].value() == "imported"
-
-
-def an_undone_restore_names_the_later_writes() -> None:
-    one = switched(planned(1)[0])
-    one.lay_out_as_released()
-    started([one])[0].ctl("snapshot save backup.db")
-    one.ctl("put key later")
-    one.stop()
-    sh("mv n1/member old; etcdutl snapshot restore backup.db --data-dir new; mv new/member n1")
-    assert started([one])[0].value() == "imported"
-    assert "cannot read" not in one.log()
-    one.stop()
-
-    sh("rm -r n1/member; mv old n1/member")
-    one.start()
-    assert one.process.wait(PATIENCE_SECONDS) == 1
-    (kept,) = re.findall("with the one in (.*?),", one.log())
-    sh(f"rm -r n1/member; mv {kept}/member n1")
-    assert started([one])[0].value() == "later"
 
 
 def a_lone_node_stops_for_a_rival_that_comes_later() -> None:
@@ -390,7 +357,7 @@ def an_interrupted_move_hides_no_later_write_of_etcd() -> None:
     one.start("--move-into-member")
     assert one.process.wait(PATIENCE_SECONDS) == 1
     sh("umount n1/identity")
-    assert "was interrupted" in attempt("$SERVER snapshot save a.db --data n1").stderr
+    assert "was interrupted" in attempt("$SERVER server snapshot save a.db --data n1").stderr
     one.start(server="etcd")
     one.ctl("put key later")
     one.stop()
@@ -411,7 +378,7 @@ def no_hint_removes_the_nodes_own_data() -> None:
 
 def a_refused_move_leaves_the_node_whole() -> None:
     one = stopped_with_backup()
-    sh("mount -t tmpfs none n1; $SERVER import backup.db --data n1 --name n1")
+    sh("mount -t tmpfs none n1; $SERVER server import backup.db --data n1 --name n1")
     one.lay_out_as_released()
     one.cluster = planned(3)
     one.start("--move-into-member")
@@ -437,5 +404,5 @@ def switched(one: Member) -> Member:
     one.start(server="etcd")
     one.ctl("put key imported")
     one.stop()
-    sh("$SERVER import n1 --data n1 --name n1")
+    sh("$SERVER server import n1 --data n1 --name n1")
     return one

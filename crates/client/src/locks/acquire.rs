@@ -89,22 +89,10 @@ impl Acquire {
         self
     }
 
-    /// Former name of [`Self::wait`].
-    #[deprecated(since = "0.2.0", note = "use `wait`")]
-    pub fn within(self, limit: Duration) -> Self {
-        self.wait(limit)
-    }
-
     /// Fails with [`ErrorKind::Busy`] instead of waiting for another holder.
     pub fn no_wait(mut self) -> Self {
         self.wait_policy = WaitPolicy::NoWait;
         self
-    }
-
-    /// Former name of [`Self::no_wait`].
-    #[deprecated(since = "0.2.0", note = "use `no_wait`")]
-    pub fn at_once(self) -> Self {
-        self.no_wait()
     }
 
     /// Sets how long the engine keeps the claim after the last renewal.

@@ -115,12 +115,4 @@ impl Observer {
             Some((item, this))
         }))
     }
-
-    /// Calls [`Observer::changed`] and returns [`Observer::leader`]. Unlike with a stream, `None`
-    /// means that there is no leader.
-    #[deprecated(since = "0.2.0", note = "use `changed` and `leader`, or `into_stream`")]
-    pub async fn next(&mut self) -> Result<Option<&Member>, Error> {
-        self.changed().await?;
-        Ok(self.leader())
-    }
 }

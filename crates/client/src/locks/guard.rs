@@ -177,12 +177,6 @@ impl Guard {
         result
     }
 
-    /// Former name of [`Self::set_payload`].
-    #[deprecated(since = "0.2.0", note = "use `set_payload`")]
-    pub async fn proclaim(&self, payload: impl AsRef<[u8]>) -> Result<(), Error> {
-        self.set_payload(payload).await
-    }
-
     /// Releases the guard and waits for the engine to confirm. Dropping the guard releases it in
     /// the background.
     ///

@@ -61,11 +61,4 @@ impl Watch {
             Some((item, this))
         }))
     }
-
-    /// Calls [`Watch::changed`] and returns [`Watch::members`].
-    #[deprecated(since = "0.2.0", note = "use `changed` and `members`, or `into_stream`")]
-    pub async fn next(&mut self) -> Result<&[Member], Error> {
-        self.changed().await?;
-        Ok(self.members())
-    }
 }

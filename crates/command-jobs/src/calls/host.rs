@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::processes::ProcessPool;
 use super::protocol::{Completion, Payload, Request, names_as_roots, paths_inside, remove};
-use super::{Interpreter, POLL_INTERVAL, host_name, meeting_name};
+use super::{Interpreter, POLL_INTERVAL, meeting_name};
 use crate::Warn;
 use crate::link::tree::{self, Durability, TransferError};
 use crate::link::{Link, Mode, Stream, TASKS_MAX, wire};
@@ -150,7 +150,7 @@ impl Host {
 
     /// Tells the submitter when calls may come, and when no longer.
     async fn announce_readiness(&self, control: &mut Stream, count: u32) -> io::Result<()> {
-        let name = format!("{}:{}", host_name(), std::process::id());
+        let name = format!("{}:{}", althing_os::host_name(), std::process::id());
         let ready =
             HostCapacity { name, cores: count, slots: None, tasks_max: count, warning: None };
         wire::send(control, Notice::Ready(ready)).await?;

@@ -154,7 +154,8 @@ impl Calls {
         let Settings { interpreter, warn, .. } = &self.settings;
         let processes = Arc::new(ProcessPool::new(interpreter, self.folder(), slots));
         let worker = Worker::new(slots).grace(Duration::ZERO);
-        let member = MachineWorker::new(client, &host_name(), worker, &Arc::default(), *warn);
+        let member =
+            MachineWorker::new(client, &althing_os::host_name(), worker, &Arc::default(), *warn);
 
         let _working = self.machine_states.register_link(&member.name);
         let site = CallSite::Here(processes.clone());
@@ -223,11 +224,3 @@ async fn wait_until_created(job: &CallJob) -> Result<Status, Error> {
 pub(crate) fn meeting_name(job: &str) -> String {
     format!("{}/calls", crate::sent::prefix(job))
 }
-
-fn host_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
-}
-
-/// Former name of [`Payload`].
-#[doc(hidden)]
-pub type Parcel = Payload;

@@ -207,7 +207,7 @@ impl List {
             let (number, line) = lines.next()?;
             let row = line.and_then(|line| match &mut columns {
                 _ if line.contains(&0) => Err(Invalid::new("an input contains a zero byte")
-                    .hint("use -0 after `find -print0`")),
+                    .hint("use -0 after `find -print0`, or save the list as UTF-8")),
                 Some(columns) => {
                     columns.split(number, line, &mut lines.by_ref().map(|line| line.1))
                 }

@@ -14,7 +14,7 @@ use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
 use althing_process::blocking;
-use althing_text::is_utf16;
+use althing_text::has_utf16_mark;
 use crc32c::{crc32c, crc32c_append};
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::mpsc;
@@ -316,7 +316,7 @@ impl Blocks {
                 "the data is compressed with {format}, so its blocks have no records; unpack it \
                  into --pipe, as in `zcat FILE |`, or pass --recend '' to cut at any byte"
             ))),
-            None if records.end == b"\n" && is_utf16(start) => {
+            None if records.end == b"\n" && has_utf16_mark(start) => {
                 Err(io::Error::other("the text is UTF-16; save it as UTF-8"))
             }
             None => Ok(None),

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use althing_client::Client;
 use althing_engine_api::Error;
+use althing_engine_api::backoff::Backoff;
 use althing_macros::compile_once;
 use althing_process::Runner;
 use althing_share::share::Side;
@@ -215,7 +216,7 @@ impl<'a> Pool<'a> {
     async fn keep_machine_working(&self, login: &Login) -> Result<(), Error> {
         let name = &login.name;
         let machine_states = self.machine_states;
-        let mut pause = RETRY_PAUSE.0;
+        let mut backoff = Backoff::new(RETRY_PAUSE.0, RETRY_PAUSE.1);
         let mut last_warning = String::new();
 
         machine_states.set(name, State::Starting);
@@ -249,7 +250,7 @@ impl<'a> Pool<'a> {
                 }
                 StopReason::Lost(reason) => {
                     if began.elapsed() > RETRY_PAUSE.1 {
-                        pause = RETRY_PAUSE.0;
+                        backoff.reset();
                     }
                     last_warning.clear();
                     let text = format!("lost {name}, and tries again; its tasks go back: {reason}");
@@ -263,10 +264,9 @@ impl<'a> Pool<'a> {
                 last_warning = text;
             }
 
-            if timeout(pause, self.stop.cancelled()).await.is_ok() {
+            if timeout(backoff.next_pause(), self.stop.cancelled()).await.is_ok() {
                 break;
             }
-            pause = (pause * 2).min(RETRY_PAUSE.1);
         }
         Ok(())
     }
@@ -449,7 +449,3 @@ async fn drain_on_stop_reason(
     slots.drain();
     pending().await
 }
-
-/// Former name of [`MachineStates`].
-#[doc(hidden)]
-pub type Seats = MachineStates;

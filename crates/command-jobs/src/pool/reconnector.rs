@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
+use althing_engine_api::backoff::Backoff;
 use althing_text::format_duration;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::shell::{Agent, Connection, Shell};
@@ -135,14 +136,13 @@ impl<'a> Reconnector<'a> {
     /// Fails if the host refuses the login. It leaves out `--setup`, which could disturb the tasks.
     async fn log_in(&self, path: &str) -> Result<(Shell, Connection), String> {
         let arguments = format!("{ATTACH_FLAG} {}", self.name);
-        let mut pause = LOGIN_PAUSE.0;
+        let mut backoff = Backoff::new(LOGIN_PAUSE.0, LOGIN_PAUSE.1);
         loop {
             match Shell::start(self.login, None, Agent::Own { arguments: &arguments, path }).await {
                 Ok(attached) => return Ok(attached),
                 Err(StopReason::Unfit(reason)) => return Err(reason),
-                Err(_) => sleep(pause).await,
+                Err(_) => backoff.pause().await,
             }
-            pause = (pause * 2).min(LOGIN_PAUSE.1);
         }
     }
 }

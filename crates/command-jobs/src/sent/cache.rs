@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use althing_engine_api::{Error, ErrorKind};
+use althing_os::files::{find_path, xdg_folder};
 use althing_share::share::disk::{Heartbeat, discard, lock_scope};
 use althing_text::format_size;
 
@@ -102,12 +103,7 @@ impl CacheSlot {
 }
 
 pub(super) fn root() -> PathBuf {
-    let cache =
-        std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|folder| folder.is_absolute());
-    cache
-        .or_else(|| Some(std::env::home_dir()?.join(".cache")))
-        .unwrap_or_default()
-        .join("althing/sent")
+    xdg_folder("XDG_CACHE_HOME", ".cache").unwrap_or_default().join("althing/sent")
 }
 
 /// Creates this machine's folder.
@@ -214,17 +210,8 @@ pub(super) fn walk(
     root: &Path,
     mut visit: impl FnMut(&Path, &Metadata) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut unread = vec![root.to_owned()];
-    while let Some(path) = unread.pop() {
-        let found = path.symlink_metadata()?;
-        if !found.is_symlink() {
-            visit(&path, &found)?;
-        }
-        if found.is_dir() {
-            unread.extend(path.read_dir()?.flatten().map(|entry| entry.path()));
-        }
-    }
-    Ok(())
+    find_path(root, |path, found| Ok(!found.is_symlink() && visit(path, found).map(|()| false)?))
+        .map(drop)
 }
 
 fn cache_error(path: &Path, error: io::Error) -> Error {

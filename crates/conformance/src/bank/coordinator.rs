@@ -233,18 +233,3 @@ impl Visit for EventFields {
         }
     }
 }
-
-// The names of the first release.
-impl CoordinatorProcess {
-    #[doc(hidden)]
-    #[deprecated(since = "0.2.0", note = "use `wait_until_halted`")]
-    pub async fn halts(&mut self) -> String {
-        self.wait_until_halted().await
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "0.2.0", note = "use `wait_for_line`")]
-    pub async fn says(&mut self, beginning: &str) -> String {
-        self.wait_for_line(beginning).await
-    }
-}

@@ -230,19 +230,3 @@ pub async fn transfer(
     done.map_err(|error| failed(error.to_string()))?;
     transaction.commit().await.map(drop)
 }
-
-#[doc(hidden)]
-#[deprecated(since = "0.2.0", note = "use `CoordinatorProcess`")]
-pub type Teller = CoordinatorProcess;
-
-#[doc(hidden)]
-#[deprecated(since = "0.2.0", note = "use `run_coordinator_if_child`")]
-pub fn serve_if_asked() -> Option<std::process::ExitCode> {
-    run_coordinator_if_child()
-}
-
-#[doc(hidden)]
-#[deprecated(since = "0.2.0", note = "use `retry`")]
-pub async fn insist<T, E: std::fmt::Display>(work: impl AsyncFn() -> Result<T, E>) -> T {
-    retry(work).await
-}

@@ -1,7 +1,8 @@
 //! Cases for the key-value store.
 
 use althing::engine::Written;
-use althing::{Change, ErrorKind, Page, Write};
+use althing::kv::{Change, Write};
+use althing::{ErrorKind, Page};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 

@@ -73,7 +73,7 @@ pub(super) async fn waiters_acquire_in_fifo_order(context: CaseContext) {
     let althing = context.connect().await;
     let name = context.name("lock");
     let resource = Resource::new(Kind::Lock, &name).expect("a name");
-    // A waiter that loses its lease rejoins at the end, so the leases outlast a stall of the server.
+    // A waiter that loses its lease rejoins at the end, so the leases outlast a stalled server.
     let lease = TEST_TIMEOUT;
     let guard = althing.lock(&name).acquire().lease(lease).await.expect("the lock is free");
     let served = Arc::new(Mutex::new(Vec::new()));

@@ -7,14 +7,18 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
-use althing::queue::{ConsumerBuilder, Delivery, Feature, Message};
+use althing::queue::{ConsumerBuilder, Feature, Message};
+use althing::work::{Attempt, Worker};
 use althing::{Error, Queue};
 use althing_testbed::Process;
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::time::sleep;
 
-use super::{Context, text};
+use super::{Context, shared, text_of};
 use crate::{TEST_TIMEOUT, connect};
+
+/// Appends a line to the child's file.
+type Reporter = &'static (dyn Fn(String) + Sync);
 
 /// Holds the role, the queue, the lease in milliseconds, the report's path and the URL, one a line.
 const VARIABLE: &str = "ALTHING_QUEUE_CHILD";
@@ -96,9 +100,10 @@ pub fn run_if_child() -> Option<ExitCode> {
         std::io::stdin().lines().for_each(drop);
         std::process::exit(1);
     });
-    let file = File::options().create(true).append(true).open(path).ok()?;
-    let report =
-        |line: String| (&file).write_all((line + "\n").as_bytes()).expect("it is writable");
+    let file = shared(File::options().create(true).append(true).open(path).ok()?);
+    let report: Reporter = shared(move |line: String| {
+        (&*file).write_all((line + "\n").as_bytes()).expect("it is writable");
+    });
     let lease = Duration::from_millis(lease.parse().ok()?);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     runtime.block_on(async {
@@ -112,10 +117,10 @@ pub fn run_if_child() -> Option<ExitCode> {
         let mut last_failure = String::new();
         loop {
             let ended = match role {
-                "produce" => produce(&queue, Path::new(path), &report).await,
-                "apply" => apply(consumer.clone().attempts(1000), &report).await,
-                "crash" => crash(consumer.clone().attempts(2), &report).await,
-                _ => hold(consumer.clone().attempts(2), &report).await,
+                "produce" => produce(&queue, Path::new(path), report).await,
+                "apply" => apply(consumer.clone().attempts(1000), report).await,
+                "crash" => crash(consumer.clone().attempts(2), report).await,
+                _ => hold(consumer.clone().attempts(2), report).await,
             };
             // An error comes from a server that was killed.
             if let Some(failure) = ended.err().map(|error| error.to_string().replace('\n', " "))
@@ -130,7 +135,7 @@ pub fn run_if_child() -> Option<ExitCode> {
 }
 
 /// Sends numbered messages, from the first one that no earlier producer has seen acknowledged.
-async fn produce(queue: &Queue, path: &Path, report: &impl Fn(String)) -> Result<(), Error> {
+async fn produce(queue: &Queue, path: &Path, report: Reporter) -> Result<(), Error> {
     let has_keys = queue.guarantees().await?.supports(Feature::OrderByKey);
     for batch in lines(path, "sent").len() as u64.. {
         queue.send_all(numbered(batch * BATCH, has_keys)).await?;
@@ -144,35 +149,33 @@ async fn produce(queue: &Queue, path: &Path, report: &impl Fn(String)) -> Result
     Ok(())
 }
 
-#[expect(deprecated, reason = "released programs use `Consumer::run`")]
-async fn apply(consumer: ConsumerBuilder, report: &impl Fn(String)) -> Result<(), Error> {
-    let handler = async |delivery: &Delivery| {
+async fn apply(consumer: ConsumerBuilder, report: Reporter) -> Result<(), Error> {
+    let handler = move |attempt: Attempt| async move {
         sleep(Duration::from_millis(2)).await;
-        report(format!("applied {}", text(delivery)));
-        Ok::<_, Error>(())
+        report(format!("applied {}", text_of(&attempt)));
+        Ok(())
     };
-    consumer.start().await?.run(4, handler).await.map(drop)
+    Worker::new(4).unlisted().consume(consumer.start().await?).run(handler).await
 }
 
 /// Kills this process at the message `killer`. Until a crash, the others are running then.
-#[expect(deprecated, reason = "released programs use `Consumer::run`")]
-async fn crash(consumer: ConsumerBuilder, report: &impl Fn(String)) -> Result<(), Error> {
-    let handler = async |delivery: &Delivery| {
+async fn crash(consumer: ConsumerBuilder, report: Reporter) -> Result<(), Error> {
+    let handler = move |attempt: Attempt| async move {
         sleep(Duration::from_millis(500)).await;
-        if text(delivery) == "killer" {
+        if text_of(&attempt) == "killer" {
             report("crashes".to_owned());
             let _ = kill_process(getpid(), Signal::KILL);
         }
-        if delivery.attempt() <= 2 {
+        if attempt.number() <= 2 {
             sleep(Duration::from_secs(3)).await;
         }
-        Ok::<_, Error>(())
+        Ok(())
     };
-    consumer.start().await?.run(4, handler).await.map(drop)
+    Worker::new(4).unlisted().consume(consumer.start().await?).run(handler).await
 }
 
 /// Holds one message until its lease is lost, and then tries to complete it.
-async fn hold(consumer: ConsumerBuilder, report: &impl Fn(String)) -> Result<(), Error> {
+async fn hold(consumer: ConsumerBuilder, report: Reporter) -> Result<(), Error> {
     let consumer = consumer.start().await?;
     let delivery = consumer.receive().await?;
     report(format!("holds {}", delivery.token().number()));

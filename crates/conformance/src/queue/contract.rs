@@ -1,19 +1,24 @@
 //! The queue contract without faults.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use althing::ErrorKind;
 use althing::queue::engine::Listing;
-use althing::queue::{Consumer, Counts, Delivery, Feature, GroupName, Message, Record, State};
-use althing::{Error, ErrorKind};
-use futures_util::TryStreamExt as _;
-use futures_util::future::select_all;
+use althing::queue::{Consumer, Counts, Feature, GroupName, Message, Record, State};
+use futures_util::future::join_all;
+use futures_util::{FutureExt as _, TryStreamExt as _};
+use parking_lot::Mutex;
 use tokio::sync::Barrier;
 use tokio::time::sleep;
 
-use super::{BRIEFLY, Context, is_soak, kind, receive, receives_nothing, send, start, text};
+use super::{
+    BRIEFLY, Context, is_soak, kind, receive, receives_nothing, send, shared, start, text, text_of,
+    work_until,
+};
 use crate::suite::does_not_apply;
+use althing::work::{Attempt, Failure, Worker};
 
 const NO_BACKOFF: Duration = Duration::ZERO;
 
@@ -26,23 +31,17 @@ async fn refuses(context: &Context, feature: Feature, message: Message) -> bool 
 }
 
 /// Runs `handler` on all consumers until `is_over`, and stores the outcomes.
-#[expect(deprecated, reason = "released programs use `Consumer::run`")]
-async fn consume(
+async fn consume<F: Future<Output = Result<(), Failure>> + Send + 'static>(
     consumers: Vec<Consumer>,
-    handler: impl AsyncFn(usize, &Delivery) -> Result<(), &'static str>,
+    handler: impl Fn(Attempt) -> F + Copy + Send + Sync + 'static,
     is_over: impl Fn() -> bool,
 ) {
-    let handler = &handler;
-    let runs = consumers.iter().enumerate().map(|(index, consumer)| {
-        Box::pin(consumer.run(8, async move |delivery| handler(index, delivery).await))
-    });
-    tokio::select! {
-        (ended, ..) = select_all(runs) => panic!("{ended:?}"),
-        () = async { while !is_over() { sleep(Duration::from_millis(10)).await } } => {}
-    }
-    for consumer in consumers {
-        consumer.close().await;
-    }
+    let end = async || {
+        while !is_over() {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    join_all(consumers.into_iter().map(|consumer| work_until(end(), consumer, 8, handler))).await;
 }
 
 pub(super) async fn a_message_arrives_unchanged(context: Context) {
@@ -115,14 +114,14 @@ pub(super) async fn competing_consumers_get_each_message_once(context: Context) 
     for _ in 0..3 {
         consumers.push(start(context.queue().await.consumer()).await);
     }
-    let seen = RefCell::new(BTreeMap::new());
-    let handler = async |consumer, delivery: &Delivery| {
+    let seen = shared(Mutex::new(BTreeSet::new()));
+    let handler = move |attempt: Attempt| async move {
         sleep(Duration::from_millis(2)).await;
-        let earlier = seen.borrow_mut().insert(text(delivery).to_owned(), consumer);
-        assert_eq!(earlier, None, "{} arrived twice", text(delivery));
+        let text = text_of(&attempt);
+        assert!(seen.lock().insert(text.to_owned()), "{text} arrived twice");
         Ok(())
     };
-    let consuming = consume(consumers, handler, || seen.borrow().len() == COUNT);
+    let consuming = consume(consumers, handler, || seen.lock().len() == COUNT);
     tokio::join!(consuming, send(&queue, (0..COUNT).map(|number| number.to_string())));
     context.expect_counts(&queue, Counts { done: COUNT as u64, ..Counts::default() }).await;
 }
@@ -199,22 +198,22 @@ pub(super) async fn messages_with_one_key_arrive_one_at_a_time_in_order(context:
         let builder = context.queue().await.consumer();
         consumers.push(start(builder.backoff(Duration::from_millis(20), Duration::MAX)).await);
     }
-    let next: Vec<Cell<usize>> = (0..KEYS).map(Cell::new).collect();
-    let is_busy = vec![Cell::new(false); KEYS];
-    let handler = async |_, delivery: &Delivery| {
-        let number: usize = text(delivery).parse().expect("a number");
+    let next = shared(Mutex::new(Vec::from_iter(0..KEYS)));
+    let busy_keys = shared(Mutex::new(BTreeSet::new()));
+    let handler = move |attempt: Attempt| async move {
+        let number: usize = text_of(&attempt).parse().expect("a number");
         let key = number % KEYS;
-        assert_eq!(number, next[key].get(), "out of order");
-        assert!(!is_busy[key].replace(true), "two messages of key {key} are held");
+        assert_eq!(number, next.lock()[key], "out of order");
+        assert!(busy_keys.lock().insert(key), "two messages of key {key} are held");
         sleep(Duration::from_millis(2)).await;
-        is_busy[key].set(false);
-        match (number % 23, delivery.attempt()) {
-            (0, 1) => return Err("a retry keeps its place"),
-            _ => next[key].set(number + KEYS),
+        busy_keys.lock().remove(&key);
+        match (number % 23, attempt.number()) {
+            (0, 1) => return Err(Failure::retry("a retry keeps its place")),
+            _ => next.lock()[key] = number + KEYS,
         }
         Ok(())
     };
-    let consuming = consume(consumers, handler, || next.iter().all(|next| next.get() >= COUNT));
+    let consuming = consume(consumers, handler, || next.lock().iter().all(|next| *next >= COUNT));
     tokio::join!(consuming, send(&queue, (COUNT / 2..COUNT).map(message)));
 
     // A dead message stops blocking its key.
@@ -235,16 +234,14 @@ pub(super) async fn delayed_messages_arrive_after_their_time(context: Context) {
     let consumer = start(queue.consumer()).await;
     // The times span one second per 2,000 messages, after the time that sending takes.
     let (count, first_ms) = if is_soak() { (10_000, 8000) } else { (300, 1000) };
-    let due = |number: u64| Duration::from_millis(first_ms + number * 7919 % count / 2);
+    let due = move |number: u64| Duration::from_millis(first_ms + number * 7919 % count / 2);
     let begin = Instant::now();
-    let arrived = Cell::new(0);
-    let latest = Cell::new(Duration::ZERO);
-    let handler = async |_, delivery: &Delivery| {
-        let due = due(text(delivery).parse().expect("a number"));
+    let delays = shared(Mutex::new(Vec::new()));
+    let handler = move |attempt: Attempt| async move {
+        let due = due(text_of(&attempt).parse().expect("a number"));
         // The engine's clock can have a coarser resolution.
         assert!(begin.elapsed() + Duration::from_millis(5) >= due, "too early");
-        latest.set(latest.get().max(begin.elapsed().saturating_sub(due)));
-        arrived.set(arrived.get() + 1);
+        delays.lock().push(begin.elapsed().saturating_sub(due));
         Ok(())
     };
     let message =
@@ -255,7 +252,7 @@ pub(super) async fn delayed_messages_arrive_after_their_time(context: Context) {
     let consuming = consume(vec![consumer], handler, || is_counted.get());
     let counting = async {
         send(&queue, (0..count).map(message)).await;
-        while arrived.get() < count {
+        while (delays.lock().len() as u64) < count {
             sleep(Duration::from_millis(10)).await;
         }
         let expected = Counts { done: count, delayed: 1, ..Counts::default() };
@@ -264,9 +261,12 @@ pub(super) async fn delayed_messages_arrive_after_their_time(context: Context) {
     };
     tokio::join!(consuming, counting);
 
-    assert_eq!(arrived.get(), count);
+    assert_eq!(delays.lock().len() as u64, count);
     if is_soak() {
-        println!("{count} delayed messages arrived at most {:?} late", latest.get());
+        println!(
+            "{count} delayed messages arrived at most {:?} late",
+            delays.lock().iter().copied().max().unwrap_or_default()
+        );
     }
 }
 
@@ -342,19 +342,18 @@ pub(super) async fn a_poison_message_ends_among_the_dead_and_is_replayed(context
     context.expect_counts(&queue, Counts { done: 2, ..Counts::default() }).await;
 }
 
-#[expect(deprecated, reason = "released programs use `Consumer::run`")]
 pub(super) async fn a_stop_costs_no_attempt_and_a_panic_only_its_own(context: Context) {
     let queue = context.queue().await;
     send(&queue, ["healthy", "panics"]).await;
     for panics in [false, true] {
         let consumer = start(queue.consumer().attempts(1)).await;
-        let started = Barrier::new(3);
-        let handler = async |delivery: &Delivery| {
+        let started = shared(Barrier::new(3));
+        let handler = move |attempt: Attempt| async move {
             started.wait().await;
-            if panics && text(delivery) == "panics" {
+            if panics && text_of(&attempt) == "panics" {
                 std::panic::resume_unwind(Box::new(()));
             }
-            std::future::pending::<Result<(), Error>>().await
+            std::future::pending().await
         };
         let stop = async {
             started.wait().await;
@@ -364,11 +363,9 @@ pub(super) async fn a_stop_costs_no_attempt_and_a_panic_only_its_own(context: Co
                     .await;
             }
         };
-        tokio::select! {
-            ended = consumer.run(2, handler) => panic!("the worker has ended: {ended:?}"),
-            () = stop => {}
-        }
-        consumer.close().await;
+        let worker = Worker::new(2).unlisted().grace(Duration::ZERO);
+        let work = worker.consume(consumer).run(handler);
+        tokio::join!(work, stop.map(|()| worker.stop())).0.expect("the engine works");
         let dead = u64::from(panics);
         context.expect_counts(&queue, Counts { ready: 2 - dead, dead, ..Counts::default() }).await;
     }

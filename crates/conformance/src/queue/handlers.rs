@@ -1,32 +1,34 @@
 //! How a consumer runs its handlers: limits, priorities, policies and wake-ups.
 
-use std::cell::Cell;
 use std::future::pending;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use althing::ErrorKind;
 use althing::engine::Wakes;
-use althing::queue::{Counts, Delivery, Feature, Message, Policy, Stage};
-use althing::{Error, ErrorKind};
+use althing::queue::{Counts, Feature, Message, Policy, Stage};
 use futures_util::future::join_all;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
-use super::{BRIEFLY, Context, kind, receive, receives_nothing, send, start, text};
+use super::{
+    BRIEFLY, Context, kind, receive, receives_nothing, send, shared, start, text, work_until,
+};
 use crate::suite::does_not_apply;
 
-#[expect(deprecated, reason = "released programs use `Consumer::run`")]
 pub(super) async fn a_time_limit_frees_the_key_of_a_hung_handler(context: Context) {
     let queue = context.queue().await;
     send(&queue, ["hangs", "blocks", "next"].map(|it| Message::new(it).key("k"))).await;
-    let consumer = start(queue.consumer().attempts(1).time_limit(BRIEFLY / 2)).await;
-    let started = Notify::new();
-    let handler = async |_: &Delivery| {
+    let builder = queue.consumer().attempts(1).time_limit(BRIEFLY / 2);
+    let started = shared(Notify::new());
+    let handler = move |_| {
         started.notify_one();
-        pending::<Result<(), Error>>().await
+        pending()
     };
-    consumer.run_until(started.notified(), 1, handler).await.expect("the handler is cancelled");
+    work_until(started.notified(), start(builder.clone()).await, 1, handler).await;
 
     // This holder does not react at all.
+    let consumer = start(builder).await;
     let blocked = receive(&consumer).await;
     assert_eq!(text(&blocked), "blocks");
     let mut next = receive(&consumer).await;
@@ -42,21 +44,19 @@ pub(super) async fn a_time_limit_frees_the_key_of_a_hung_handler(context: Contex
     assert!(dead.len() == 2 && dead.iter().all(|it| is_overdue(&it.reason)), "{dead:?}");
 }
 
-#[expect(deprecated, reason = "released programs use `Consumer::run`")]
 pub(super) async fn a_graceful_stop_finishes_what_runs_and_costs_no_attempt(context: Context) {
     let queue = context.queue().await;
     send(&queue, ["a", "b", "c", "d"]).await;
     let consumer = start(queue.consumer()).await;
-    let started = watch::Sender::new(0);
-    let handler = async |_: &Delivery| {
+    let started = shared(watch::Sender::new(0));
+    let handler = move |_| async move {
         started.send_modify(|count| *count += 1);
         drop(started.subscribe().wait_for(|count| *count >= 2).await);
         sleep(BRIEFLY).await;
-        Ok::<_, Error>(())
+        Ok(())
     };
     let stop = async { drop(started.subscribe().wait_for(|count| *count == 2).await) };
-    consumer.run_until(stop, 2, handler).await.expect("the engine works");
-    consumer.close().await;
+    work_until(stop, consumer, 2, handler).await;
     context.expect_counts(&queue, Counts { done: 2, ready: 2, ..Counts::default() }).await;
     assert_eq!(receive(&start(queue.consumer()).await).await.attempt(), 1);
 }
@@ -129,7 +129,6 @@ pub(super) async fn a_rate_holds_across_consumers(context: Context) {
     assert!(began.elapsed() > 10 * INTERVAL, "{:?}", began.elapsed());
 }
 
-#[expect(deprecated, reason = "released programs use `Consumer::run`")]
 pub(super) async fn a_limit_of_running_messages_holds_across_consumers(context: Context) {
     const COUNT: usize = 30;
     let queue = context.queue().await;
@@ -139,22 +138,22 @@ pub(super) async fn a_limit_of_running_messages_holds_across_consumers(context: 
         does_not_apply("the engine refuses the feature");
     }
     send(&queue, vec![""; COUNT]).await;
-    let running = Cell::new(0);
-    let most = watch::Sender::new(0);
-    let done = watch::Sender::new(0);
-    let handler = async |_: &Delivery| {
-        running.set(running.get() + 1);
-        most.send_modify(|most| *most = running.get().max(*most));
+    let running = shared(AtomicUsize::new(0));
+    let most = shared(watch::Sender::new(0));
+    let done = shared(watch::Sender::new(0));
+    let handler = move |_| async move {
+        let count = running.fetch_add(1, Ordering::SeqCst) + 1;
+        most.send_modify(|most| *most = count.max(*most));
         drop(most.subscribe().wait_for(|most| *most >= 3).await);
         sleep(Duration::from_millis(50)).await;
-        running.set(running.get() - 1);
+        running.fetch_sub(1, Ordering::SeqCst);
         done.send_modify(|done| *done += 1);
-        Ok::<_, Error>(())
+        Ok(())
     };
     let work = async |_| {
         let consumer = start(context.queue().await.consumer().max_running(3)).await;
         let stop = async { drop(done.subscribe().wait_for(|done| *done == COUNT).await) };
-        consumer.run_until(stop, 4, &handler).await.expect("the engine works");
+        work_until(stop, consumer, 4, handler).await;
     };
     join_all((0..3).map(work)).await;
     assert_eq!(*most.borrow(), 3);

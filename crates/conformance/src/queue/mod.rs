@@ -22,8 +22,10 @@ use std::time::{Duration, Instant};
 use althing::queue::{
     Consumer, ConsumerBuilder, Counts, Delivery, Feature, Message, QueueGuarantees,
 };
+use althing::work::{Attempt, Failure, Worker};
 use althing::{Althing, Error, ErrorKind, Queue};
 use althing_testbed::is_soak;
+use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use libtest_mimic::Trial;
 use tokio::time::{sleep, timeout};
@@ -306,4 +308,25 @@ async fn receives_nothing(consumer: &Consumer, time: Duration) {
 
 fn text(delivery: &Delivery) -> &str {
     std::str::from_utf8(delivery.body()).expect("the body is text")
+}
+
+/// Returns a value that the handlers of a case can share.
+fn shared<T: Sync>(value: T) -> &'static T {
+    Box::leak(Box::new(value))
+}
+
+/// Runs `handler` on a worker with these `slots`, which stops gracefully when `stop` resolves.
+async fn work_until<F: Future<Output = Result<(), Failure>> + Send + 'static>(
+    stop: impl Future<Output = ()>,
+    consumer: Consumer,
+    slots: u32,
+    handler: impl Fn(Attempt) -> F + Send + Sync + 'static,
+) {
+    let worker = Worker::new(slots).unlisted();
+    let work = async { worker.consume(consumer).run(handler).await.expect("the engine works") };
+    tokio::join!(work, stop.map(|()| worker.stop()));
+}
+
+fn text_of(attempt: &Attempt) -> &str {
+    str::from_utf8(attempt.body()).expect("the cases send text")
 }

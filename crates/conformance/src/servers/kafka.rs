@@ -27,18 +27,6 @@ pub fn kafka_cluster() -> Option<Deployment> {
     Some(deployment)
 }
 
-/// The former name of [`kafka`].
-#[deprecated(note = "use `kafka`, which starts Apache Kafka")]
-pub fn kafka_mock() -> Option<Deployment> {
-    kafka()
-}
-
-/// The former name of [`kafka`].
-#[deprecated(note = "use `kafka`, which starts Apache Kafka")]
-pub fn kafka_tansu() -> Option<Deployment> {
-    kafka()
-}
-
 /// One broker with a second listener, which needs TLS and SCRAM. Its users `reader` and `writer`
 /// have the password `secret`, and no rights at first.
 #[derive(Debug)]

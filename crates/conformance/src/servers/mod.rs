@@ -20,8 +20,6 @@ pub use cluster::althing;
 pub use etcd::{etcd, etcd_3_7, etcd_proxy};
 pub use galera::galera;
 pub use kafka::{SecuredKafka, kafka, kafka_cluster};
-#[expect(deprecated, reason = "they are aliases for older tests")]
-pub use kafka::{kafka_mock, kafka_tansu};
 pub use mysql::{mysql, mysql_on, mysql_with, oracle_mysql};
 pub use nats::{nats, nats_cluster, nats_current_cluster, nats_current_with, nats_with};
 pub use postgres::{
@@ -33,7 +31,6 @@ pub use redis::{RedisSetup, redis, redis_with, redis_with_tls};
 pub use sqlite::sqlite;
 pub use zookeeper::{zookeeper, zookeeper_with};
 
-use std::path::PathBuf;
 use std::process::Command;
 
 use althing_testbed::need;
@@ -59,13 +56,6 @@ pub fn variants() -> impl Iterator<Item = Setup> {
         Some("redis") => Setup::new(name, "redis, soak", start),
         _ => Setup::new(name, "valkey, soak", start),
     })
-}
-
-/// Finds the program `name`. If it is missing, reports the suite as skipped, also in the file named
-/// by `ALTHING_SKIPPED`, and names the Debian `package` to install.
-#[expect(deprecated, reason = "it is released, like the function that it calls")]
-pub fn tool(name: &str, package: &str) -> Option<PathBuf> {
-    althing_testbed::tool(&althing_testbed::test_binary_name(), name, package)
 }
 
 /// Returns a folder with a self-signed `certificate.pem` for 127.0.0.1, and its `key.pem`.

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use althing::{Althing, ErrorKind, Write};
+use althing::kv::Write;
+use althing::{Althing, ErrorKind};
 use althing_conformance::{Deployment, TEST_TIMEOUT, retry, servers};
 use althing_testbed::{Member, Process, clean_command, program};
 use rustix::process::Signal;

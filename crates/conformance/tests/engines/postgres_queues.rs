@@ -380,7 +380,7 @@ async fn no_message_stays_below_a_low_water_mark() {
     // A consumer with a shorter lease takes a message, and dies.
     let crash = "UPDATE althing_queue_groups SET leased_from = now() + interval '1 hour';
         SELECT althing_queue_send('mail', 0, true, '{0}', '{short}', '{\"\"}', '{NULL}', '{NULL}');
-        SELECT althing_queue_take('mail', 'default', 1, 1000, 5, 0)";
+        SELECT althing_queue_take_4('mail', 'default', 1, 1000, 5, 0, 0, 0)";
     client.batch_execute(crash).await.expect("it is leased");
     assert_eq!(receive().await.attempt(), 2);
     queue.consumer().start().await.expect("the group exists");

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use althing::engine::{Durability, Weakness};
-use althing::{Althing, Error, ErrorKind, Loss, Token, Write};
+use althing::kv::Write;
+use althing::{Althing, Error, ErrorKind, Loss, Token};
 use althing_conformance::{Deployment, Proxy, TEST_TIMEOUT, servers};
 use althing_testbed::clean_command;
 use tokio::runtime::Runtime;

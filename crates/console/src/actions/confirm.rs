@@ -2,7 +2,7 @@
 
 use althing::Error;
 use althing::services::Operation;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Verb;
 use super::perform::{Action, refused_rows};
@@ -27,7 +27,7 @@ struct Question {
     /// The reason that they share.
     reason: Option<String>,
     /// What the viewer fills in.
-    inputs: Option<Markup>,
+    inputs: Option<Html>,
 }
 
 impl Question {
@@ -65,7 +65,7 @@ pub(crate) async fn confirmation(view: &View) -> Option<Content> {
     Some(Content { section: action.verb.section(), subject, body })
 }
 
-fn form(view: &View, action: &Action, question: &Question) -> Markup {
+fn form(view: &View, action: &Action, question: &Question) -> Html {
     let verb = action.verb;
     let expected = question.expected.to_string();
     let is_harmless = !verb.needs_name()

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::SystemTime;
 
 use althing::Error;
-use maud::{Markup, html};
+use maud::{Html, html};
 use parking_lot::Mutex;
 
 use super::Verb;
@@ -73,7 +73,7 @@ impl Journal {
     }
 
     /// Says what the action with this ID has done.
-    pub(crate) fn describe(&self, view: &View, id: &str) -> Option<Markup> {
+    pub(crate) fn describe(&self, view: &View, id: &str) -> Option<Html> {
         let records = self.0.lock();
         let record = records.iter().find(|it| it.id == id)?;
         Some(notice(
@@ -83,7 +83,7 @@ impl Journal {
         ))
     }
 
-    pub(crate) fn recent(&self, view: &View) -> Markup {
+    pub(crate) fn recent(&self, view: &View) -> Html {
         let row = |record: &Record| {
             let result = match &record.result {
                 Ok(count) => html! { (record.verb.done(view, *count)) },

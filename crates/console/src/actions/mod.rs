@@ -10,7 +10,7 @@ mod verb;
 
 use althing::{Error, ErrorKind};
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(crate) use self::confirm::confirmation;
 pub(crate) use self::journal::{Actor, Journal};
@@ -31,7 +31,7 @@ pub(crate) enum Ending {
 }
 
 /// Returns the button of an action on the thing that `fields` name. A read-only console has none.
-pub(crate) fn button(view: &View, verb: Verb, fields: &[(&str, &str)]) -> Markup {
+pub(crate) fn button(view: &View, verb: Verb, fields: &[(&str, &str)]) -> Html {
     let fields = [&[("verb", verb.word())], fields].concat();
     html! {
         @if view.app.can_write && verb.is_immediate() {

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::Tone;
 
@@ -10,7 +10,7 @@ use super::parts::Tone;
 const INTERVALS_MIN: usize = 10;
 
 /// Draws values from zero to their maximum, with the newest at the right edge.
-pub(crate) fn line(values: &[f64], tone: Tone) -> Markup {
+pub(crate) fn line(values: &[f64], tone: Tone) -> Html {
     let top = values.iter().copied().fold(1.0, f64::max);
     let last = values.len().saturating_sub(1);
     let x = |index: usize| 100.0 - 100.0 * (last - index) as f64 / last.max(INTERVALS_MIN) as f64;
@@ -29,7 +29,7 @@ pub(crate) fn line(values: &[f64], tone: Tone) -> Markup {
 }
 
 /// Draws the parts of `total` side by side. A part that is not zero is always visible.
-pub(crate) fn bar(parts: &[(u64, Tone)], total: u64) -> Markup {
+pub(crate) fn bar(parts: &[(u64, Tone)], total: u64) -> Html {
     let mut start = 0.0;
     let place = |(count, tone): &(u64, Tone)| {
         let width = (100.0 * *count as f64 / total.max(1) as f64).clamp(1.5, 100.0);

@@ -3,7 +3,7 @@
 use althing::health::{Scope, Thresholds};
 use althing::queue::GroupName;
 use althing_text::shell_quote;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::view::View;
 
@@ -127,7 +127,7 @@ impl Command {
         }
     }
 
-    pub(crate) fn show(&self, view: &View) -> Markup {
+    pub(crate) fn show(&self, view: &View) -> Html {
         let (start, end) = self.parts();
         html! {
             div.command {
@@ -140,7 +140,7 @@ impl Command {
     }
 
     /// Shows it as the last part of a page.
-    pub(crate) fn footer(&self, view: &View) -> Markup {
+    pub(crate) fn footer(&self, view: &View) -> Html {
         html! {
             section.same {
                 h2 {

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use althing::health::Age;
 use althing_text::is_unprintable;
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 
 use crate::view::View;
 
@@ -42,12 +42,12 @@ pub(crate) fn size(bytes: impl TryInto<u64>) -> String {
 }
 
 /// Returns the value, or a dash if it is unknown. An unknown count is not 0.
-pub(crate) fn or_dash(value: Option<impl Render>) -> Markup {
+pub(crate) fn or_dash(value: Option<impl ToHtml>) -> Html {
     html! { @if let Some(value) = value { (value) } @else { span.soft { "–" } } }
 }
 
 /// Returns a count that is faint at zero.
-pub(crate) fn tally(count: u64) -> Markup {
+pub(crate) fn tally(count: u64) -> Html {
     html! { span.soft[count == 0] { (number(count)) } }
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn line(bytes: impl AsRef<[u8]>) -> String {
 }
 
 /// Returns a user's text, whose direction of writing does not affect its neighbours.
-pub(crate) fn quoted(text: impl AsRef<[u8]>) -> Markup {
+pub(crate) fn quoted(text: impl AsRef<[u8]>) -> Html {
     html! { bdi { (escape(text.as_ref(), &[])) } }
 }
 
@@ -85,7 +85,7 @@ impl Body {
         Self { text: escape(start, &['\n', '\r', '\t']), bytes: bytes.len() }
     }
 
-    pub(crate) fn show(&self, view: &View) -> Markup {
+    pub(crate) fn show(&self, view: &View) -> Html {
         let shown = size(BODY_BYTES_MAX);
         let all = size(self.bytes);
         html! {
@@ -135,7 +135,7 @@ impl View {
     }
 
     /// Returns a time as its distance from now. Its title has the time in UTC.
-    pub(crate) fn time(&self, time: SystemTime) -> Markup {
+    pub(crate) fn time(&self, time: SystemTime) -> Html {
         let distance = self.duration(time.elapsed().unwrap_or_else(|it| it.duration()));
         let mut exact = String::new();
         // Formatting fails after the year 9999, and panics before 1970.

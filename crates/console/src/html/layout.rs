@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::format::quoted;
 use super::parts::{Tone, explain, notice};
@@ -20,10 +20,10 @@ pub(crate) struct Content {
     pub(crate) section: Section,
     /// The name of the one thing that the page is about.
     pub(crate) subject: Option<String>,
-    pub(crate) body: Markup,
+    pub(crate) body: Html,
 }
 
-pub(crate) fn document(view: &View, content: &Content) -> Markup {
+pub(crate) fn document(view: &View, content: &Content) -> Html {
     let freshness = view.freshness.lock().clone();
     let next = match freshness.is_pending {
         true => PENDING_PAUSE,
@@ -64,11 +64,11 @@ pub(crate) fn document(view: &View, content: &Content) -> Markup {
     }
 }
 
-pub(crate) fn icon(section: Section) -> Markup {
+pub(crate) fn icon(section: Section) -> Html {
     html! { svg.icon viewBox="0 0 16 16" aria-hidden="true" { path d=(section.icon) {} } }
 }
 
-fn sidebar(view: &View, current: Section) -> Markup {
+fn sidebar(view: &View, current: Section) -> Html {
     // The response to a form has no address that a browser could read again.
     let prefer = |name, value| match &*view.route {
         "act" => view.link("", &[(name, value)]),
@@ -118,7 +118,7 @@ fn sidebar(view: &View, current: Section) -> Markup {
     }
 }
 
-fn liveness(view: &View, freshness: &Freshness) -> Markup {
+fn liveness(view: &View, freshness: &Freshness) -> Html {
     let age = view.duration(freshness.age.unwrap_or_default());
     let (tone, text) = if !freshness.old.is_empty() {
         (Tone::Warm, t!(view, "Old: read {age} ago", "已过时：{age}前读取"))
@@ -146,7 +146,7 @@ fn liveness(view: &View, freshness: &Freshness) -> Markup {
     }
 }
 
-fn notices(view: &View, freshness: &Freshness) -> Markup {
+fn notices(view: &View, freshness: &Freshness) -> Html {
     let old = Section::list(&freshness.old, view.language);
     let why = freshness.error.as_ref().map_or_else(
         || html! { (t!(view, "The server has not responded yet.", "服务器尚未响应。")) },

@@ -1,6 +1,6 @@
 //! The two pages that a browser sees before it has the cookie. They load nothing else.
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use crate::view::View;
 
@@ -13,7 +13,7 @@ const STYLE: &str = "\
     input, button { padding: 0.4rem 0.7rem; margin: 0.3rem 0.3rem 0 0; font: inherit }";
 
 /// Asks for the token. `nonce` admits the style.
-pub(crate) fn form(view: &View, nonce: &str, was_wrong: bool) -> Markup {
+pub(crate) fn form(view: &View, nonce: &str, was_wrong: bool) -> Html {
     let route = if view.route == "act" { "" } else { &view.route };
     let mut fields = view.query.without(&["token", SIGN_IN]);
     fields.push((SIGN_IN, "1"));
@@ -40,11 +40,11 @@ pub(crate) fn target(view: &View) -> String {
     view.link_here(&[("token", ""), (SIGN_IN, "")])
 }
 
-pub(crate) fn accepted(view: &View, target: &str) -> Markup {
+pub(crate) fn accepted(view: &View, target: &str) -> Html {
     document(view, &html! { a href=(target) { (t!(view, "Open the console", "进入控制台")) } })
 }
 
-fn document(view: &View, body: &Markup) -> Markup {
+fn document(view: &View, body: &Html) -> Html {
     html! {
         (DOCTYPE)
         html lang=(view.language.pick("en", "zh-CN")) {

@@ -1,6 +1,6 @@
 //! Tables. On a phone, each row becomes a card whose cells have labels.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::format::digest;
 use crate::view::View;
@@ -31,17 +31,17 @@ pub(crate) const BUTTONS: Column =
     Column { english: "Actions", chinese: "操作", class: "buttons" };
 
 /// A row's ID keeps the focus on its button when an update moves the row.
-pub(crate) struct Row<const N: usize>(String, [Markup; N]);
+pub(crate) struct Row<const N: usize>(String, [Html; N]);
 
 impl<const N: usize> Row<N> {
-    pub(crate) fn new(identity: impl std::hash::Hash, cells: [Markup; N]) -> Self {
+    pub(crate) fn new(identity: impl std::hash::Hash, cells: [Html; N]) -> Self {
         Self(format!("row-{}", digest(identity)), cells)
     }
 }
 
 /// Renders each value as a cell.
 macro_rules! cells {
-    ($($cell:expr),* $(,)?) => { [$(maud::Render::render(&$cell)),*] };
+    ($($cell:expr),* $(,)?) => { [$(maud::ToHtml::to_html(&$cell)),*] };
 }
 pub(crate) use cells;
 
@@ -50,9 +50,9 @@ pub(crate) fn table<const N: usize>(
     view: &View,
     columns: [Column; N],
     rows: impl IntoIterator<Item = Row<N>>,
-) -> Markup {
+) -> Html {
     let rows: Vec<_> = rows.into_iter().collect();
-    let is_used = |index: &usize| rows.iter().any(|row| !row.1[*index].0.is_empty());
+    let is_used = |index: &usize| rows.iter().any(|row| !super::parts::is_empty(&row.1[*index]));
     let used: Vec<_> = (0..N).filter(is_used).collect();
     let label = |index: usize| view.language.pick(columns[index].english, columns[index].chinese);
     html! {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use althing::Error;
 use althing::cluster::{Node, Report, Status};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::history::History;
 use crate::html::chart;
@@ -51,12 +51,12 @@ impl Cluster {
         self.status.nodes.iter().filter(|it| it.report.is_ok()).count()
     }
 
-    fn commit_chart(&self) -> Markup {
+    fn commit_chart(&self) -> Html {
         chart::line(&self.commits.rates(|it| *it), Tone::Active)
     }
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let content = |cluster: &Cluster| {
         let up = cluster.up();
         let all = cluster.status.nodes.len();
@@ -88,7 +88,7 @@ pub(super) async fn page(view: &View) -> Markup {
     }
 }
 
-fn nodes_table(view: &View, cluster: &Cluster) -> Markup {
+fn nodes_table(view: &View, cluster: &Cluster) -> Html {
     let row = |node: &Node| {
         let role = match &node.report {
             Err(_) => badge(Tone::Bad, t!(view, "No response", "无响应")),

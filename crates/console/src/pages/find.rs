@@ -3,7 +3,7 @@
 use althing::queue::{Found, GroupName, Message};
 use althing::tasks::Status;
 use althing::{Error, ErrorKind};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::listing::{Item, Tab};
 use super::queues::fields;
@@ -31,7 +31,7 @@ impl Search {
     }
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let id = view.query.get("id").trim();
     show(view, &view.read_once(search(view.servers(), id)).await, |found| {
         html! {
@@ -59,7 +59,7 @@ pub(super) async fn in_group(
     Ok(servers.queue(name).await?.find(id).await?.map(|it| (name.clone(), it)))
 }
 
-pub(super) fn hits(view: &View, id: &str, hits: &[Hit]) -> Markup {
+pub(super) fn hits(view: &View, id: &str, hits: &[Hit]) -> Html {
     let row = |(name, found): &Hit| {
         let queue = named_link(&view.link("queue", &fields(name)), &name.short());
         let Found::Stored(stage, peeked) = found else {
@@ -91,7 +91,7 @@ pub(super) fn hits(view: &View, id: &str, hits: &[Hit]) -> Markup {
     table(view, columns, hits.iter().map(row))
 }
 
-pub(super) fn nothing(view: &View, id: &str) -> Markup {
+pub(super) fn nothing(view: &View, id: &str) -> Html {
     let text = match Message::is_generated_id(id) {
         true => t!(
             view,

@@ -3,14 +3,14 @@
 use althing::Kind;
 use althing::health::{Finding, Part, Problem, Severity};
 use althing::queue::GroupName;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::queues::fields;
 use super::{locks, message};
 use crate::actions::{self, Verb};
 use crate::html::command::Command;
 use crate::html::format::{digest, line, number, quoted};
-use crate::html::parts::{Tone, badge, named_link};
+use crate::html::parts::{Tone, badge, is_empty, named_link};
 use crate::language::Language;
 use crate::section::Section;
 use crate::view::View;
@@ -19,10 +19,10 @@ use crate::view::View;
 struct Help {
     link: String,
     command: Command,
-    button: Option<Markup>,
+    button: Option<Html>,
 }
 
-pub(super) fn show(view: &View, finding: &Finding) -> Markup {
+pub(super) fn show(view: &View, finding: &Finding) -> Html {
     let Finding { problem, part, name, cause, age, .. } = finding;
     let Help { link, command, button } = help(view, finding);
     let label = t!(view, "Show the command", "显示命令");
@@ -49,7 +49,7 @@ pub(super) fn show(view: &View, finding: &Finding) -> Markup {
             }
             span.since { (age.map(|it| view.age(it)).unwrap_or_default()) }
             div.help {
-                @if let Some(button) = button.filter(|it| !it.0.is_empty()) { (button) }
+                @if let Some(button) = button.filter(|it| !is_empty(it)) { (button) }
                 @else if *part != Part::Engine {
                     a.button href=(link) { (t!(view, "Open", "查看")) }
                 }

@@ -6,7 +6,7 @@ use althing::Error;
 use althing::health::Age;
 use althing::transaction::Prepared;
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::html::command::Command;
 use crate::html::format::quoted;
@@ -34,7 +34,7 @@ async fn read(view: &View) -> Vec<(&Database, Read<Vec<Branch>>)> {
     databases.iter().zip(join_all(reads).await).collect()
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     if view.servers().databases.is_empty() {
         view.hold_still();
         let start =

@@ -7,7 +7,7 @@ use althing::jobs::{Finished, Phase};
 use althing::queue::{Cause, headline};
 use althing_command_jobs::stored::{Input, Output, input_text};
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 
 use super::jobs::{Job, workers};
@@ -72,7 +72,7 @@ async fn load(
     Ok(Details { job, failures })
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let name = view.query.get("name");
     let (read, workers) =
         tokio::join!(view.read(Section::JOBS, name.to_owned(), load), workers(view, Some(name)));
@@ -119,7 +119,7 @@ pub(super) async fn page(view: &View) -> Markup {
     }
 }
 
-fn failures_by_reason(view: &View, failures: &[Failure], total: u64) -> Markup {
+fn failures_by_reason(view: &View, failures: &[Failure], total: u64) -> Html {
     let is_sought = |it: &&Failure| {
         [&it.input, &it.machine, &it.reason].iter().any(|it| contains(it, view.search()))
     };

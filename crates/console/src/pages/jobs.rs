@@ -6,7 +6,7 @@ use std::time::Duration;
 use althing::health::{Problem, Severity};
 use althing::jobs::{Phase, Status, roster};
 use althing::{Error, Page};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 
 use crate::cache;
@@ -55,7 +55,7 @@ impl Job {
         total.unwrap_or(done + failed + running + open + cancelled)
     }
 
-    pub(super) fn bar(&self) -> Markup {
+    pub(super) fn bar(&self) -> Html {
         let Status { done, failed, running, .. } = self.status;
         chart::bar(
             &[(done, Tone::Good), (failed, Tone::Bad), (running, Tone::Active)],
@@ -63,16 +63,16 @@ impl Job {
         )
     }
 
-    pub(super) fn rate(&self) -> Markup {
+    pub(super) fn rate(&self) -> Html {
         or_dash(self.progress.rate(|it| *it).filter(|_| !self.status.phase.has_stopped()).map(rate))
     }
 
-    pub(super) fn rate_chart(&self) -> Markup {
+    pub(super) fn rate_chart(&self) -> Html {
         chart::line(&self.progress.rates(|it| *it), Tone::Good)
     }
 
     /// Returns the time that the open tasks need at the current rate.
-    pub(super) fn time_left(&self, view: &View) -> Markup {
+    pub(super) fn time_left(&self, view: &View) -> Html {
         let rate = self.progress.rate(|it| *it).filter(|_| self.status.phase == Phase::Running);
         let seconds = rate.map(|it| (self.status.open + self.status.running) as f64 / it);
         or_dash(
@@ -80,7 +80,7 @@ impl Job {
         )
     }
 
-    pub(super) fn phase(&self, view: &View) -> Markup {
+    pub(super) fn phase(&self, view: &View) -> Html {
         match self.status.phase {
             _ if self.obstacle == Some((Problem::JobBlocked, Severity::Critical)) => {
                 badge(Tone::Bad, t!(view, "Blocked", "受阻"))
@@ -118,7 +118,7 @@ async fn load(
     Ok(cache::all(requests).await?.into_iter().flatten().collect())
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let (read, workers) =
         tokio::join!(view.read(Section::JOBS, view.page(), load), workers(view, None));
     let row = |job: &Job| {
@@ -163,7 +163,7 @@ pub(super) async fn page(view: &View) -> Markup {
 }
 
 /// Lists the processes of `althing run` and `althing work`, or those of the job `name`.
-pub(super) async fn workers(view: &View, name: Option<&str>) -> Markup {
+pub(super) async fn workers(view: &View, name: Option<&str>) -> Html {
     let load =
         |servers: Arc<Servers>, (), _| async move { roster::list(servers.althing().await?).await };
     let Ok(all) = view.read(Section::JOBS, (), load).await else { return html! {} };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use althing::kv::{Entry, is_reserved};
 use althing::{Error, ErrorKind, Page};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::require;
 use crate::actions::{self, Verb};
@@ -72,7 +72,7 @@ pub(crate) async fn value(view: &View) -> Result<Vec<u8>, Error> {
     Ok(entry(view.servers(), view.query.get("name")).await?.value)
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let name = view.query.get("name");
     if is_reserved(name) {
         view.hold_still();
@@ -108,7 +108,7 @@ pub(super) async fn page(view: &View) -> Markup {
     }
 }
 
-fn facts(view: &View, key: &Key) -> Markup {
+fn facts(view: &View, key: &Key) -> Html {
     let expiry = if key.expires { t!(view, "Yes", "是") } else { t!(view, "No", "否") };
     parts::facts(&[
         (t!(view, "Revision", "修订版本"), html! { (key.revision) }),
@@ -117,7 +117,7 @@ fn facts(view: &View, key: &Key) -> Markup {
     ])
 }
 
-pub(super) async fn edit_page(view: &View) -> Markup {
+pub(super) async fn edit_page(view: &View) -> Html {
     let name = view.query.get("name");
     if name.is_empty() {
         view.hold_still();
@@ -133,7 +133,7 @@ pub(super) async fn edit_page(view: &View) -> Markup {
 }
 
 /// Returns the editor with the text of a failed save, beside what the key holds now.
-pub(crate) async fn after_failure(view: &View, name: &str, revision: u64, draft: &Draft) -> Markup {
+pub(crate) async fn after_failure(view: &View, name: &str, revision: u64, draft: &Draft) -> Html {
     match view.read_once(load(view.servers(), name)).await {
         Ok(key) if key.revision != revision && revision != 0 => html! {
             h2 { (t!(view, "The value now", "当前的值")) }
@@ -154,7 +154,7 @@ fn not_editable(view: &View) -> String {
     )
 }
 
-fn expiry_warning(view: &View, key: &Key) -> Markup {
+fn expiry_warning(view: &View, key: &Key) -> Html {
     let text = t!(
         view,
         "Saving removes its expiry or lease, so it stays until somebody deletes it.",
@@ -164,7 +164,7 @@ fn expiry_warning(view: &View, key: &Key) -> Markup {
 }
 
 /// With the revision 0, it creates a key that must not exist.
-fn editor(view: &View, name: &str, revision: u64, draft: &Draft) -> Markup {
+fn editor(view: &View, name: &str, revision: u64, draft: &Draft) -> Html {
     let expected = revision.to_string();
     let ends = if draft.has_crlf { "crlf" } else { "lf" };
     let back = if revision == 0 { view.link("keys", &[]) } else { view.link_to("key", name) };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use althing::kv::{ListedKey, is_listed, is_reserved, reserved_prefix};
 use althing::{Error, Page};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::html::command::Command;
 use crate::html::parts::{self, Tone, badge, named_link, show};
@@ -33,7 +33,7 @@ async fn load(
     Ok(keys)
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let read = view.read(Section::KEYS, view.page(), load).await;
     let row = |listed: &ListedKey| {
         let notes = html! {

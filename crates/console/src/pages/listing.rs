@@ -25,8 +25,6 @@ pub(crate) enum Tab {
     Running,
     Retrying,
     Scheduled,
-    /// The two before together. Only older links lead here.
-    Delayed,
     Dead,
 }
 
@@ -72,7 +70,7 @@ impl Tab {
         [Self::Ready, Self::Running, Self::Retrying, Self::Scheduled, Self::Dead];
 
     pub(super) fn parse(name: &str) -> Option<Self> {
-        Self::SHOWN.into_iter().chain([Self::Delayed]).find(|it| it.name() == name)
+        Self::SHOWN.into_iter().find(|it| it.name() == name)
     }
 
     pub(super) const fn of(stage: Stage, peeked: &Peeked) -> Self {
@@ -89,7 +87,7 @@ impl Tab {
         match self {
             Self::Ready => Stage::Ready,
             Self::Running => Stage::Leased,
-            Self::Retrying | Self::Scheduled | Self::Delayed => Stage::Delayed,
+            Self::Retrying | Self::Scheduled => Stage::Delayed,
             Self::Dead => Stage::Dead,
         }
     }
@@ -108,7 +106,6 @@ impl Tab {
             Self::Running => view.language.pick("Running", "处理中"),
             Self::Retrying => view.language.pick("Retrying", "等待重试"),
             Self::Scheduled => view.language.pick("Scheduled", "定时"),
-            Self::Delayed => view.language.pick("Delayed", "延迟"),
             Self::Dead => view.language.pick("Dead", "死信"),
         }
     }
@@ -183,8 +180,7 @@ impl Selection {
             texts.into_iter().flatten().any(|it| contains(it, &self.sought))
                 || contains(&String::from_utf8_lossy(shown_body(message)), &self.sought)
         };
-        [Tab::Delayed, Tab::of(self.tab.stage(), peeked)].contains(&self.tab)
-            && (self.sought.is_empty() || is_sought())
+        Tab::of(self.tab.stage(), peeked) == self.tab && (self.sought.is_empty() || is_sought())
     }
 }
 

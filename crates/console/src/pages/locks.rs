@@ -5,7 +5,7 @@ use std::sync::Arc;
 use althing::health::{Age, Health};
 use althing::kv::is_reserved;
 use althing::{Error, Kind, Member, Resource, Token};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::cache;
 use crate::html::command::Command;
@@ -99,7 +99,7 @@ async fn load(
     Ok(Locks { page, total })
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let read = view.read(Section::LOCKS, (view.search().to_owned(), view.offset()), load).await;
     let row = |queue: &WaitQueue| {
         let kind = queue.resource.kind();
@@ -161,7 +161,7 @@ async fn load_one(
     WaitQueue::load(&servers, resource, MEMBERS_MAX).await
 }
 
-pub(super) async fn page_of_one(view: &View) -> Markup {
+pub(super) async fn page_of_one(view: &View) -> Html {
     let name = view.query.get("name");
     let kind = view.query.get("kind").parse().unwrap_or(Kind::Lock);
     let read = view.read(Section::LOCKS, (kind, name.to_owned()), load_one).await;

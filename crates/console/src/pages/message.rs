@@ -3,7 +3,7 @@
 use althing::Error;
 use althing::queue::{Feature, Found, GroupName, Peeked, Stage};
 use althing::services::shown_body;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::listing::{Item, Tab, error_of};
 use super::queue::group_name;
@@ -20,7 +20,7 @@ pub(super) fn link(view: &View, name: &GroupName, id: &str) -> String {
     view.link("message", &[name, group, ("id", id)])
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let read = view.read_once(load(view)).await;
     let content = |(name, found, can_cancel): &(GroupName, Option<Found>, bool)| match found {
         Some(Found::Stored(stage, peeked)) => stored(view, name, *stage, peeked, *can_cancel),
@@ -58,13 +58,7 @@ async fn load(view: &View) -> Result<(GroupName, Option<Found>, bool), Error> {
     Ok((name, found, queue.guarantees().await?.supports(Feature::Cancel)))
 }
 
-fn stored(
-    view: &View,
-    name: &GroupName,
-    stage: Stage,
-    peeked: &Peeked,
-    can_cancel: bool,
-) -> Markup {
+fn stored(view: &View, name: &GroupName, stage: Stage, peeked: &Peeked, can_cancel: bool) -> Html {
     let Peeked { message, attempts, attempt, time, .. } = peeked;
     let id = view.query.get("id");
     let tab = Tab::of(stage, peeked);

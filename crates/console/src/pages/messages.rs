@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use althing::queue::{Cause, GroupName, Stage};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::find;
 use super::listing::{Item, Listing, Selection, Tab, name_of};
@@ -20,7 +20,7 @@ use crate::view::{ROWS, View};
 pub(crate) const PLACE: [&str; 4] = ["stage", "after", "q", "reason"];
 const CAUSES_SHOWN: usize = 10;
 
-pub(super) async fn listing(view: &View, selection: Selection, can_peek: bool) -> Markup {
+pub(super) async fn listing(view: &View, selection: Selection, can_peek: bool) -> Html {
     let read = if can_peek && selection.sought.is_empty() {
         let load = |servers: Arc<Servers>, it: Selection, _| async move { it.load(&servers).await };
         view.read(Section::QUEUES, selection.clone(), load).await
@@ -53,7 +53,7 @@ pub(super) async fn listing(view: &View, selection: Selection, can_peek: bool) -
 }
 
 /// Shows a task with its arguments, or the start of another body.
-pub(super) fn call(item: &Item) -> Markup {
+pub(super) fn call(item: &Item) -> Html {
     html! {
         @if let Some(task) = &item.task {
             code { strong { (quoted(task)) } "(" (quoted(&item.arguments)) ")" }
@@ -61,13 +61,7 @@ pub(super) fn call(item: &Item) -> Markup {
     }
 }
 
-pub(super) fn buttons(
-    view: &View,
-    name: &GroupName,
-    tab: Tab,
-    id: &str,
-    can_cancel: bool,
-) -> Markup {
+pub(super) fn buttons(view: &View, name: &GroupName, tab: Tab, id: &str, can_cancel: bool) -> Html {
     let place =
         PLACE.into_iter().filter(|_| view.route == "queue").map(|it| (it, view.query.get(it)));
     let fields: Vec<_> = fields(name).into_iter().chain([("id", id)]).chain(place).collect();
@@ -101,7 +95,7 @@ fn coverage(view: &View, selection: &Selection, listing: &Listing, found: usize)
     }
 }
 
-fn causes(view: &View, selection: &Selection, listing: &Listing) -> Markup {
+fn causes(view: &View, selection: &Selection, listing: &Listing) -> Html {
     let verb = match selection.tab {
         Tab::Dead => Verb::ReplaySome,
         Tab::Retrying => Verb::RetrySome,
@@ -149,7 +143,7 @@ fn causes(view: &View, selection: &Selection, listing: &Listing) -> Markup {
     }
 }
 
-fn items_table(view: &View, selection: &Selection, items: &[&Item], can_cancel: bool) -> Markup {
+fn items_table(view: &View, selection: &Selection, items: &[&Item], can_cancel: bool) -> Html {
     let Selection { name, tab, .. } = selection;
     let row = |item: &&Item| {
         let id = item.id.as_deref().unwrap_or_default();

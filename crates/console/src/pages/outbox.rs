@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use althing::Error;
 use althing::outbox::Backlog;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::actions::{self, Verb};
 use crate::history::History;
@@ -45,12 +45,12 @@ impl Outbox {
         self.backlogs.iter().map(|it| it.refused).sum()
     }
 
-    fn chart(&self) -> Markup {
+    fn chart(&self) -> Html {
         chart::line(&self.pending.levels(|it| *it), Tone::Active)
     }
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     if view.servers().outbox_url.is_none() {
         view.hold_still();
         let start =

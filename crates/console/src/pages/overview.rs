@@ -2,7 +2,7 @@
 
 use althing::health::{Finding, Part, Problem, Report, Severity};
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{finding, summaries};
 use crate::health;
@@ -11,7 +11,7 @@ use crate::html::parts::{Tone, page_by_position};
 use crate::section::Section;
 use crate::view::{Missing, View};
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let reads = join_all(Part::ALL.iter().map(|it| view.read(Section::of(*it), *it, health::load)));
     let reads = Vec::from_iter(Part::ALL.iter().copied().zip(reads.await));
     let mut report = Report::join(reads.iter().filter_map(|(part, read)| match read {
@@ -51,7 +51,7 @@ pub(super) async fn page(view: &View) -> Markup {
     }
 }
 
-fn verdict(view: &View, findings: &[Finding], is_complete: bool, is_checked: bool) -> Markup {
+fn verdict(view: &View, findings: &[Finding], is_complete: bool, is_checked: bool) -> Html {
     let urgent = Vec::from_iter(findings.iter().filter(|it| it.severity != Severity::Notice));
     let is_current = view.freshness.lock().old.is_empty();
     let count = view.count(urgent.len(), "thing", "项");

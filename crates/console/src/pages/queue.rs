@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use althing::Error;
 use althing::queue::{GroupName, Stage};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::listing::{MATCHES_MAX, Selection, Tab};
 use super::messages;
@@ -27,7 +27,7 @@ pub(crate) fn group_name(fields: &Fields) -> Result<GroupName, Error> {
     }
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let load = |servers: Arc<Servers>, name: GroupName, last: Option<Arc<Group>>| async move {
         Group::load(servers.althing().await?, name, MATCHES_MAX, last.as_deref()).await
     };
@@ -75,7 +75,7 @@ pub(super) async fn page(view: &View) -> Markup {
     }
 }
 
-fn figures(view: &View, group: &Group) -> Markup {
+fn figures(view: &View, group: &Group) -> Html {
     let history = &group.counts;
     let counts = group.counts.last();
     let dead = html! { span.bad[counts.dead > 0] { (number(counts.dead)) } };
@@ -108,7 +108,7 @@ fn figures(view: &View, group: &Group) -> Markup {
     }
 }
 
-fn tools(view: &View, group: &Group, current: Option<Tab>) -> Markup {
+fn tools(view: &View, group: &Group, current: Option<Tab>) -> Html {
     let counts = group.counts.last();
     let fields = fields(&group.name);
     // Beside a filtered list, "all" could be taken for the listed ones.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use althing::queue::engine::BATCH_BYTES_MAX;
 use althing::queue::{Counts, Feature, GroupName, Peeked, Stage};
 use althing::{Althing, Error, ErrorKind};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::listing::{Tab, scan};
 use crate::cache;
@@ -81,7 +81,7 @@ impl Group {
         self.delayed[0] > 0
     }
 
-    pub(super) fn count(&self, tab: Tab) -> Markup {
+    pub(super) fn count(&self, tab: Tab) -> Html {
         let counts = self.counts.last();
         let part = |count| html! { @if !self.is_split { "≥\u{a0}" } (tally(count)) };
         match tab {
@@ -89,16 +89,15 @@ impl Group {
             Tab::Running => tally(counts.leased),
             Tab::Retrying => part(self.delayed[0]),
             Tab::Scheduled => part(self.delayed[1]),
-            Tab::Delayed => tally(counts.delayed),
             Tab::Dead => tally(counts.dead),
         }
     }
 
-    pub(super) fn rate(&self, counter: fn(&Counts) -> u64) -> Markup {
+    pub(super) fn rate(&self, counter: fn(&Counts) -> u64) -> Html {
         or_dash(self.counts.rate(counter).filter(|_| self.has_totals).map(rate))
     }
 
-    pub(super) fn rate_chart(&self, counter: fn(&Counts) -> u64, tone: Tone) -> Markup {
+    pub(super) fn rate_chart(&self, counter: fn(&Counts) -> u64, tone: Tone) -> Html {
         html! { @if self.has_totals { (chart::line(&self.counts.rates(counter), tone)) } }
     }
 }
@@ -136,7 +135,7 @@ async fn load(
     Ok(Queues { page, total: names.len() })
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let read = view.read(Section::QUEUES, (view.search().to_owned(), view.offset()), load).await;
     let row = |group: &Group| {
         let counts = group.counts.last();

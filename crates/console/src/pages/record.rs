@@ -2,7 +2,7 @@
 
 use althing::tasks::{State, Status, Submitted};
 use althing::{AsClient as _, Error, ErrorKind};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::html::format::{Body, or_dash, quoted};
 use crate::html::parts::{self, Tone, badge};
@@ -26,7 +26,7 @@ pub(super) async fn load(servers: &Servers, id: &str) -> Result<Vec<Status>, Err
     Ok(statuses)
 }
 
-pub(super) fn show(view: &View, status: &Status) -> Markup {
+pub(super) fn show(view: &View, status: &Status) -> Html {
     let time = |time: Option<_>| or_dash(time.map(|time| view.time(time)));
     let facts = [
         (t!(view, "State", "状态"), state(view, status.state)),
@@ -55,7 +55,7 @@ pub(super) fn show(view: &View, status: &Status) -> Markup {
     }
 }
 
-fn state(view: &View, state: State) -> Markup {
+fn state(view: &View, state: State) -> Html {
     match state {
         State::Waiting => badge(Tone::Active, t!(view, "Waiting", "等待中")),
         State::Running => badge(Tone::Active, t!(view, "Running", "运行中")),

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use althing::Error;
 use althing::services::{Operation, Transaction, without_secrets};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::require;
 use super::sagas::{Saga, describe, time};
@@ -56,7 +56,7 @@ async fn load(
     })
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let id = view.query.get("name");
     let columns = [
         word("Step", "步骤"),

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use althing::Error;
 use althing::services::{Census, FailingCall, Status, Workflow};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::html::chart;
 use crate::html::command::Command;
@@ -59,7 +59,7 @@ impl Saga {
         matches!(self.state, "done" | "undone")
     }
 
-    pub(super) fn state(&self, view: &View) -> Markup {
+    pub(super) fn state(&self, view: &View) -> Html {
         match self.state {
             "done" => badge(Tone::Good, t!(view, "Done", "已完成")),
             "undone" => badge(Tone::Plain, t!(view, "Undone", "已撤销")),
@@ -111,7 +111,7 @@ async fn load(
     Ok(Sagas { has_coordinator: !is_needed || coordinator.is_running().await?, all, census })
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let row = |saga: &Arc<Saga>| {
         let (settled, all) = saga.branches;
         let tone = if saga.state == "undone" { Tone::Plain } else { Tone::Good };

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use althing::queue::headline;
 use althing::schedule::Status;
 use althing::{Error, Page};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{finding, message};
 use crate::actions::{self, Verb};
@@ -26,7 +26,7 @@ async fn load(
     servers.althing().await?.list_schedules_page(&page).await
 }
 
-fn next_tick(view: &View, schedule: &Status) -> Markup {
+fn next_tick(view: &View, schedule: &Status) -> Html {
     let next = schedule.cron().and_then(|it| it.next_after(SystemTime::now()));
     match view.servers().health.overdue(schedule) {
         Some(overdue) => badge(Tone::Bad, finding::summary(view, &overdue)),
@@ -35,7 +35,7 @@ fn next_tick(view: &View, schedule: &Status) -> Markup {
     }
 }
 
-fn outcome(view: &View, schedule: &Status) -> Markup {
+fn outcome(view: &View, schedule: &Status) -> Html {
     let state = match (&schedule.last, &schedule.outcome) {
         (None, _) => html! { span.soft { (t!(view, "Not yet run", "尚未运行")) } },
         (_, None) => badge(Tone::Active, t!(view, "Running", "运行中")),
@@ -54,7 +54,7 @@ fn outcome(view: &View, schedule: &Status) -> Markup {
     }
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let row = |schedule: &Status| {
         let cells = cells![
             html! {

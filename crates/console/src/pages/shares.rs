@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use althing::share::{Role, Status};
 use althing::{Error, Page};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::html::chart;
 use crate::html::command::Command;
@@ -29,7 +29,7 @@ fn peers(share: &Status) -> (u64, u64) {
     ((share.peers.len() - fetching) as u64, fetching as u64)
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let row = |share: &Status| {
         let (whole, fetching) = peers(share);
         let state = match (whole, fetching) {

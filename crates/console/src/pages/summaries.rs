@@ -2,7 +2,7 @@
 
 use althing::ErrorKind;
 use althing::health::{Metric, Part, Problem, Report};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::health::Checked;
 use crate::html::chart;
@@ -12,7 +12,7 @@ use crate::html::parts::Tone;
 use crate::section::Section;
 use crate::view::{Missing, Read, View};
 
-pub(super) fn show(view: &View, part: Part, read: &Read<Checked>) -> Markup {
+pub(super) fn show(view: &View, part: Part, read: &Read<Checked>) -> Html {
     let section = Section::of(part);
     let text = match read {
         Ok(it) if it.report.findings.iter().all(|it| it.problem != Problem::Unreadable) => {
@@ -78,7 +78,7 @@ fn running_and_ended(view: &View, report: &Report, metric: Metric) -> String {
     t!(view, "{running} running, {ended} ended", "{running} 个运行中，{ended} 个已结束")
 }
 
-fn chart(part: Part, Checked { report, figure }: &Checked) -> Markup {
+fn chart(part: Part, Checked { report, figure }: &Checked) -> Html {
     let tasks = |states| report.sum(Metric::JobTasks, states);
     match part {
         Part::Cluster => chart::line(&figure.rates(|it| *it), Tone::Active),

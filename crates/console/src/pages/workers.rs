@@ -7,7 +7,7 @@ use althing::queue::engine::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX};
 use althing::queue::{GroupName, Peeked, Stage};
 use althing::work::roster::{self, Entry, Source};
 use althing::{Error, ErrorKind};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::listing::{Item, scan};
 use super::queues::fields;
@@ -31,7 +31,7 @@ struct Workers {
     running: Vec<(GroupName, Item)>,
 }
 
-pub(super) async fn page(view: &View) -> Markup {
+pub(super) async fn page(view: &View) -> Html {
     let read = view.read(Section::WORKERS, (view.search().to_owned(), view.offset()), load).await;
     let columns = [
         text("Worker", "工作进程"),
@@ -60,7 +60,7 @@ pub(super) async fn page(view: &View) -> Markup {
     html! { (show(view, &read, content)) (Command::on_engine(view, "worker list").footer(view)) }
 }
 
-pub(super) fn state(view: &View, is_draining: bool, running: usize) -> Markup {
+pub(super) fn state(view: &View, is_draining: bool, running: usize) -> Html {
     match running {
         _ if is_draining => badge(Tone::Warm, t!(view, "Draining", "正在退出")),
         0 => badge(Tone::Plain, t!(view, "Idle", "空闲")),
@@ -130,7 +130,7 @@ fn row(view: &View, worker: &Entry, workers: &Workers) -> Row<6> {
     Row::new((&name, sources.first().map(|it| &it.name)), cells)
 }
 
-fn links(view: &View, source: &Source) -> Markup {
+fn links(view: &View, source: &Source) -> Html {
     let entry = |kind: String, link: String, name: &str| {
         let link = named_link(&link, name);
         html! { div { span.soft { (kind) } " " (link) } }

@@ -1,8 +1,8 @@
 //! The random identity of a cluster, and its place in the configuration.
 //!
-//! The identity is stored as two removed IDs, of which one is the complement of the other. Every
-//! released version carries those through its log, snapshots and membership changes, also to the
-//! witness. A restore starts from an initial configuration, and so drops them.
+//! The identity is stored as two removed IDs, of which one is the complement of the other. Those
+//! travel through the log, snapshots and membership changes, also to the witness.
+//! A restore starts from an initial configuration, and so drops them.
 
 use alloc::sync::Arc;
 use core::fmt;

@@ -69,13 +69,6 @@ impl Write {
         self.ttl = Some(ttl);
         self
     }
-
-    /// Former name of [`Self::ttl`].
-    #[deprecated(since = "0.2.0", note = "use `ttl`")]
-    #[must_use]
-    pub fn for_only(self, ttl: Duration) -> Self {
-        self.ttl(ttl)
-    }
 }
 
 /// The precondition of a write.

@@ -44,22 +44,6 @@ use crate::queue::MessageQueues;
 use crate::support::batch::concurrently;
 use crate::{Error, ErrorKind};
 
-// A trait has no alias that can be deprecated, so its former name is only hidden.
-#[doc(hidden)]
-pub use WaitQueues as Lines;
-
-/// Former name of [`Resource`].
-#[deprecated(since = "0.2.0", note = "use `Resource`")]
-pub type Line = Resource;
-
-/// Former name of [`Member`].
-#[deprecated(since = "0.2.0", note = "use `Member`")]
-pub type Place = Member;
-
-/// Former name of [`QueuePosition`].
-#[deprecated(since = "0.2.0", note = "use `QueuePosition`")]
-pub type Standing = QueuePosition;
-
 /// A backend that stores wait queues and key-value entries: a server, a file or memory.
 ///
 /// The `althing-conformance` suite tests an implementation.
@@ -101,9 +85,6 @@ pub trait Engine: WaitQueues + Entries + fmt::Debug + Send + Sync + 'static {
 /// [`ErrorKind::Unknown`] if no response arrives in reasonable time.
 /// Only [`wait_removed`](Self::wait_removed) and [`changed`](Self::changed) may wait indefinitely.
 /// Any call may be cancelled at any point and repeated.
-///
-/// Some methods of this trait and of [`Entries`] also have a former name. By default each of the
-/// two calls the other, so an engine must implement one.
 #[async_trait]
 pub trait WaitQueues: Send + Sync {
     /// Grants a lease. The engine may adjust `ttl`; the result has the actual duration.
@@ -137,14 +118,7 @@ pub trait WaitQueues: Send + Sync {
     fn position<'a>(
         &'a self,
         claim: &'a Claim,
-    ) -> BoxFuture<'a, Result<Option<QueuePosition>, Error>> {
-        self.look(claim)
-    }
-
-    /// Former name of [`Self::position`].
-    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        self.position(claim).await
-    }
+    ) -> BoxFuture<'a, Result<Option<QueuePosition>, Error>>;
 
     /// Waits until one of these members is removed, for any reason. Returns immediately if one is
     /// already missing. May return spuriously, but not in a tight loop.
@@ -152,14 +126,7 @@ pub trait WaitQueues: Send + Sync {
         &'a self,
         resource: &'a Resource,
         members: &'a [Token],
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        self.gone(resource, members)
-    }
-
-    /// Former name of [`Self::wait_removed`].
-    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
-        self.wait_removed(resource, members).await
-    }
+    ) -> BoxFuture<'a, Result<(), Error>>;
 
     /// Returns whether members of this resource are removed when their connection closes. If so, no
     /// other server knows them, and [`is_gone`](Self::is_gone) reports their removal.
@@ -192,14 +159,7 @@ pub trait WaitQueues: Send + Sync {
         &'a self,
         claim: &'a Claim,
         payload: &'a [u8],
-    ) -> BoxFuture<'a, Result<bool, Error>> {
-        self.say(claim, payload)
-    }
-
-    /// Former name of [`Self::set_payload`].
-    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        self.set_payload(claim, payload).await
-    }
+    ) -> BoxFuture<'a, Result<bool, Error>>;
 
     /// Returns the claim's key or node path on the server, if it has one, for inspection or
     /// conditional writes.
@@ -211,28 +171,14 @@ pub trait WaitQueues: Send + Sync {
     }
 
     /// Returns all members of a resource, in queue order.
-    fn members<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, Result<Vec<Member>, Error>> {
-        self.places(resource)
-    }
-
-    /// Former name of [`Self::members`].
-    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
-        self.members(resource).await
-    }
+    fn members<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, Result<Vec<Member>, Error>>;
 
     /// Waits until the members or their payloads differ from `known`. May return spuriously, like
     /// [`WaitQueues::wait_removed`].
     async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error>;
 
     /// Returns all resources that have a member, sorted by kind and name.
-    fn resources(&self) -> BoxFuture<'_, Result<Vec<Resource>, Error>> {
-        self.lines()
-    }
-
-    /// Former name of [`Self::resources`].
-    async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        self.resources().await
-    }
+    fn resources(&self) -> BoxFuture<'_, Result<Vec<Resource>, Error>>;
 
     /// Like [`Self::resources`], with the number of members of each. The default sends one request
     /// for each resource.
@@ -289,12 +235,5 @@ pub trait Entries: Send + Sync {
         &'a self,
         prefix: &'a str,
         known: &'a [Entry],
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        self.altered(prefix, known)
-    }
-
-    /// Former name of [`Self::wait_changed`].
-    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
-        self.wait_changed(prefix, known).await
-    }
+    ) -> BoxFuture<'a, Result<(), Error>>;
 }

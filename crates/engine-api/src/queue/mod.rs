@@ -258,11 +258,6 @@ pub trait Subscription: fmt::Debug + Send + Sync + 'static {
     /// only this consumer for a message wakes another.
     async fn step_aside(&self) {}
 
-    /// Returns whether its claims check [`ClaimOptions::pace`].
-    fn checks_pace(&self) -> bool {
-        false
-    }
-
     /// Returns when to claim again, if a pace or a timed pause has kept the last claim empty. That
     /// replaces [`Self::idle`], and counts from the end of the claim.
     fn next_turn(&self) -> Option<Duration> {

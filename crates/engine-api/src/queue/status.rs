@@ -12,7 +12,7 @@ pub struct Status {
     pub control: Control,
     /// The rest of a pause that ends by itself.
     pub paused_for: Option<Duration>,
-    /// `None` on a broker, and with the routines of an older release.
+    /// `None` on a broker.
     pub totals: Option<Totals>,
 }
 

@@ -3,6 +3,7 @@
 pub mod batch;
 pub mod consuming;
 pub mod cursor;
+pub mod format;
 pub mod hash;
 pub mod idle;
 pub mod line;

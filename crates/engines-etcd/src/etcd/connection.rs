@@ -69,13 +69,14 @@ pub(super) fn client_from_url(url: &mut EngineUrl) -> Result<Client, Error> {
 fn tls_from_url(url: &mut EngineUrl) -> Result<Tls, Error> {
     let [ca, certificate, key] = ["cacert", "cert", "key"].map(|option| url.take(option));
     let read =
-        |path: String, option, label| pem::read(&path, option, label).map(String::into_bytes);
-    let ca = ca.map(|path| read(path, "cacert", "CERTIFICATE")).transpose()?;
+        |path: String, option, section| pem::read(&path, option, section).map(String::into_bytes);
+    let ca = ca.map(|path| read(path, "cacert", pem::Section::Certificate)).transpose()?;
     let identity = match (certificate, key) {
         (None, None) => None,
-        (Some(certificate), Some(key)) => {
-            Some((read(certificate, "cert", "CERTIFICATE")?, read(key, "key", "PRIVATE KEY")?))
-        }
+        (Some(certificate), Some(key)) => Some((
+            read(certificate, "cert", pem::Section::Certificate)?,
+            read(key, "key", pem::Section::Key)?,
+        )),
         (certificate, _) => {
             let missing = if certificate.is_some() { "key" } else { "cert" };
             let message = format!("the option `{missing}` of the URL is missing");

@@ -13,6 +13,7 @@ use super::driver::MySql;
 use super::{StoredProcedures, migrations};
 use crate::sql::message_requests::{GroupRequest, Request};
 use crate::sql::messages::{self, MessageRoutines};
+use crate::sql::migrations::Part;
 use crate::sql::outbox::Dialect;
 use crate::sql::unrelayed::OwnOutbox;
 use crate::sql::wakeups::LocalWakeups;
@@ -31,11 +32,11 @@ pub(super) async fn open(server: &StoredProcedures) -> Result<Arc<dyn MessageQue
         let hint = "upgrade to MariaDB 10.6 or newer";
         return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
-    let version = migrations::run_for_queues(pool, prefix).await?;
+    migrations::run(pool, prefix, &migrations::series(Part::Queues)).await?;
     let outbox = OwnOutbox::new(Arc::new(pool.clone()), Dialect::MySql, prefix);
     let pool = pool.driver().for_galera_queues(prefix).map_or_else(|| pool.clone(), Pool::new);
     let is_mariadb = guarantees.engine.starts_with("MariaDB ");
-    let procedures = Procedures { pool, prefix: prefix.clone(), is_mariadb, version };
+    let procedures = Procedures { pool, prefix: prefix.clone(), is_mariadb };
     Ok(messages::open(procedures, LocalWakeups::default(), outbox))
 }
 
@@ -44,27 +45,23 @@ struct Procedures {
     pool: Arc<Pool<MySql>>,
     prefix: String,
     is_mariadb: bool,
-    version: u32,
 }
 
 #[async_trait]
 #[prove_send_once]
 impl MessageRoutines for Procedures {
-    fn version(&self) -> u32 {
-        self.version
-    }
-
     fn indexes_all_retries(&self) -> bool {
         false
     }
 
     async fn call(&self, request: Request) -> Result<Vec<Row>, Error> {
-        let Some(request) = request.for_version(self.version) else { return Ok(Vec::new()) };
-        let retries = retries_count_as_attempts(&request).filter(|_| self.version >= 4);
-        let (mut routine, mut arguments) = request.encode(self.version);
+        let retries = retries_count_as_attempts(&request);
+        let (mut routine, mut arguments) = request.encode();
         if let Some(is_counted) = retries {
             routine = "queue_retry";
             arguments.push(Value::Flag(is_counted));
+        } else if routine == "queue_postpone" {
+            routine = "queue_settle";
         }
         let (lists, mut arguments): (Vec<_>, Vec<_>) =
             arguments.into_iter().partition(|value| value.list_length().is_some());
@@ -73,8 +70,8 @@ impl MessageRoutines for Procedures {
         }
         let placeholders = vec!["?"; arguments.len()].join(",");
         let version = match routine {
-            "queue_counts" | "queue_send" | "queue_settle" => "_2",
-            "queue_discard" | "queue_retries" | "queue_sweep" if self.version >= 4 => "_4",
+            "queue_send" | "queue_settle" => "_2",
+            "queue_discard" | "queue_retries" | "queue_sweep" => "_4",
             _ => "",
         };
         let query = format!("CALL {}_{routine}{version}({placeholders})", self.prefix);

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::driver::MySql;
 use super::failure;
-use crate::sql::migrations::{Migration, Part, Series, Tokens};
+use crate::sql::migrations::{Migration, Part, Series};
 use crate::sql::outbox::Dialect;
 use crate::sql::{Driver as _, Pool, REQUEST_TIMEOUT};
 
@@ -74,27 +74,6 @@ DROP PROCEDURE {name} $$\n\n"
     format!("DELIMITER $$\n{statements}DELIMITER ;\n")
 }
 
-/// Runs the missing migrations of locks, as far as the user may.
-pub(super) async fn run_for_locks(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<Tokens, Error> {
-    let series = series(Part::Locks);
-    let Err(error) = run(pool, prefix, &series).await else { return Ok(Tokens::FollowClock) };
-    let first = format!("CALL {}()", series.marker(prefix, LOCKS[0].version));
-    let is_usable = error.kind() == ErrorKind::Denied && pool.run(first).await.is_ok();
-    if is_usable { Ok(series.counted_tokens(prefix)) } else { Err(error) }
-}
-
-/// Runs the missing migrations of queues, as far as the user may. Returns the version.
-pub(super) async fn run_for_queues(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<u32, Error> {
-    let series = series(Part::Queues);
-    if pool.only_looks()
-        && let Some(found) = Series::as_found(version(pool, prefix, &series).await?)
-    {
-        return found;
-    }
-    let Err(error) = run(pool, prefix, &series).await else { return Ok(series.latest()) };
-    series.older_queues(prefix, error, version(pool, prefix, &series)).await
-}
-
 /// Runs the missing migrations.
 pub(super) async fn run(
     pool: &Arc<Pool<MySql>>,
@@ -104,7 +83,7 @@ pub(super) async fn run(
     let mut found = 0;
     let result = async {
         found = version(pool, prefix, series).await?;
-        if found == series.latest() {
+        if !series.is_due(prefix, found, pool.only_looks())? {
             return Ok(());
         }
         // The end of this connection releases the lock.
@@ -128,11 +107,13 @@ pub(super) async fn run(
     })
 }
 
-/// Returns the latest known version that the database has, or 0 if it lacks a table.
+/// Returns the version of the database, up to one beyond the latest, or 0 if it lacks a table.
 async fn version(pool: &Arc<Pool<MySql>>, prefix: &str, series: &Series) -> Result<u32, Error> {
-    for version in (1..=series.latest()).rev() {
+    for version in (1..=series.latest() + 1).rev() {
         match pool.run(format!("CALL {}()", series.marker(prefix, version))).await {
             Err(error) if has_code(&error, &MISSING_CODES) => {}
+            // A user can have rights for single procedures.
+            Err(error) if version > series.latest() && has_code(&error, &ACCESS_DENIED_CODES) => {}
             response => return response.map(|_| version),
         }
     }

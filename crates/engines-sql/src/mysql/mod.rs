@@ -35,7 +35,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use mysql_async::Conn;
 
-use super::sql::migrations::{Series, Tokens};
+use super::sql::migrations::{Part, Series};
 use super::sql::outbox::Statements;
 use super::sql::primary::Purpose;
 use super::sql::{
@@ -53,7 +53,6 @@ const POLL_INTERVAL_RANGE: (Duration, Duration) =
 struct StoredProcedures {
     pool: Arc<Pool<MySql>>,
     prefix: String,
-    tokens: Tokens,
     guarantees: Guarantees,
     subscriptions: Arc<Subscriptions>,
 }
@@ -63,11 +62,10 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     let prefix = take_prefix(url)?;
     let pool = Pool::new(MySql::new(url, Purpose::Engine)?);
     pool.driver().login.password().await?;
-    let mut guarantees = checks::check_server(&pool).await?;
-    let tokens = migrations::run_for_locks(&pool, &prefix).await?;
-    guarantees.weaknesses.extend(tokens.weakness());
+    let guarantees = checks::check_server(&pool).await?;
+    migrations::run(&pool, &prefix, &migrations::series(Part::Locks)).await?;
     let subscriptions = Arc::default();
-    Ok(Arc::new(Database(StoredProcedures { pool, prefix, tokens, guarantees, subscriptions })))
+    Ok(Arc::new(Database(StoredProcedures { pool, prefix, guarantees, subscriptions })))
 }
 
 /// Returns a function that opens a connection with the server's default session settings, for
@@ -124,7 +122,7 @@ impl Server for StoredProcedures {
                   WHERE name BETWEEN CAST(? AS BINARY) AND CAST(? AS BINARY)
                     AND (ends IS NULL OR ends > UTC_TIMESTAMP(6)) ORDER BY name LIMIT ?"
             ),
-            "enter" | "write" if self.tokens == Tokens::FollowClock => {
+            "enter" | "write" => {
                 format!("CALL {prefix}_{routine}_3({placeholders})")
             }
             _ => format!("CALL {prefix}_{routine}({placeholders})"),

@@ -84,7 +84,7 @@ fn ssl_options_with_root_ca(file: &str) -> Result<SslOpts, Error> {
     // The driver also accepts one DER certificate. These two bytes start its ASN.1 SEQUENCE.
     let roots = match std::fs::read(file) {
         Ok(der) if der.starts_with(&[0x30, 0x82]) => der,
-        _ => pem::read(file, "ssl-ca", "CERTIFICATE")?.into_bytes(),
+        _ => pem::read(file, "ssl-ca", pem::Section::Certificate)?.into_bytes(),
     };
     Ok(SslOpts::default().with_root_certs(vec![roots.into()]).with_disable_built_in_roots(true))
 }

@@ -43,9 +43,9 @@ impl ClientCertificate {
     fn read(&self) -> Result<CertifiedKey, Error> {
         let invalid =
             |option| Error::new(ErrorKind::Input, format!("the `{option}` file is invalid"));
-        let chain = pem::read(&self.certificate, "sslcert", "CERTIFICATE")?;
+        let chain = pem::read(&self.certificate, "sslcert", pem::Section::Certificate)?;
         let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<_, _>>();
-        let key = pem::read(&self.key, "sslkey", "KEY")?;
+        let key = pem::read(&self.key, "sslkey", pem::Section::Key)?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).ok();
         let key =
             key.and_then(|key| althing_tls::provider().key_provider.load_private_key(key).ok());

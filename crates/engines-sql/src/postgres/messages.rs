@@ -11,6 +11,7 @@ use super::notifier::Notifier;
 use super::schema::Schema;
 use crate::sql::message_requests::Request;
 use crate::sql::messages::{self, MessageRoutines};
+use crate::sql::migrations::Part;
 use crate::sql::outbox::{Dialect, Statements};
 use crate::sql::unrelayed::OwnOutbox;
 use crate::sql::{Row, Value};
@@ -24,27 +25,21 @@ pub(super) async fn open(
     notifier: Notifier,
     outbox: Arc<dyn Statements>,
 ) -> Result<Arc<dyn MessageQueues>, Error> {
-    let version = schema.migrate_queues().await?;
+    schema.migrate(&super::migrations::series(Part::Queues)).await?;
     let outbox = OwnOutbox::new(outbox, Dialect::Postgres, schema.prefix());
-    Ok(messages::open(Functions { schema, version }, notifier, outbox))
+    Ok(messages::open(Functions { schema }, notifier, outbox))
 }
 
 #[derive(Debug)]
 struct Functions {
     schema: Arc<Schema>,
-    version: u32,
 }
 
 #[async_trait]
 #[prove_send_once]
 impl MessageRoutines for Functions {
-    fn version(&self) -> u32 {
-        self.version
-    }
-
     async fn call(&self, request: Request) -> Result<Vec<Row>, Error> {
-        let Some(request) = request.for_version(self.version) else { return Ok(Vec::new()) };
-        let (routine, arguments) = request.encode(self.version);
+        let (routine, arguments) = request.encode();
         let rows = self.schema.call(routine, arguments).await?;
         match rows.first() {
             Some(first) if routine.starts_with("queue_take") && first.is_null(BODY_COLUMN) => {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use althing_engine_api::{Error, ErrorKind};
+use althing_engine_api::Error;
 
 use super::driver::Postgres;
 use super::errors;
 use super::schema::lease_tables_sql;
 use crate::sql::Pool;
-use crate::sql::migrations::{Migration, Part, Series, Tokens, if_busy};
+use crate::sql::migrations::{Migration, Part, Series, if_busy};
 use crate::sql::outbox::Dialect;
 
 const LOCKS: &[Migration] = &[
@@ -78,29 +78,6 @@ END IF;
     script + "END $migrations$;\n"
 }
 
-/// Runs the missing migrations of locks, as far as the role may.
-pub(super) async fn run_for_locks(
-    pool: &Arc<Pool<Postgres>>,
-    prefix: &str,
-) -> Result<Tokens, Error> {
-    let series = series(Part::Locks);
-    let Err(error) = run(pool, prefix, &series).await else { return Ok(Tokens::FollowClock) };
-    let is_usable = error.kind() == ErrorKind::Denied && version(pool, prefix, &series).await? > 0;
-    if is_usable { Ok(series.counted_tokens(prefix)) } else { Err(error) }
-}
-
-/// Runs the missing migrations of queues, as far as the user may. Returns the version.
-pub(super) async fn run_for_queues(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<u32, Error> {
-    let series = series(Part::Queues);
-    if pool.only_looks()
-        && let Some(found) = Series::as_found(version(pool, prefix, &series).await?)
-    {
-        return found;
-    }
-    let Err(error) = run(pool, prefix, &series).await else { return Ok(series.latest()) };
-    series.older_queues(prefix, error, version(pool, prefix, &series)).await
-}
-
 /// Runs the missing migrations.
 pub(super) async fn run(
     pool: &Arc<Pool<Postgres>>,
@@ -108,7 +85,7 @@ pub(super) async fn run(
     series: &Series,
 ) -> Result<(), Error> {
     let found = version(pool, prefix, series).await?;
-    if found == series.latest() {
+    if !series.is_due(prefix, found, pool.only_looks())? {
         return Ok(());
     }
     let Err(error) = pool.run(script(series, prefix, 0)).await else { return Ok(()) };
@@ -122,11 +99,13 @@ pub(super) async fn run(
     Err(if (found, series.part) == (0, Part::Locks) { denied.with_hint(hint) } else { denied })
 }
 
-/// Returns the latest known version that the database has, or 0 if it lacks a table.
+/// Returns the version of the database, up to one beyond the latest, or 0 if it lacks a table.
 async fn version(pool: &Arc<Pool<Postgres>>, prefix: &str, series: &Series) -> Result<u32, Error> {
     let tables = tables(series.part);
     let names: Vec<_> = tables.iter().map(|table| format!("'{prefix}_{table}'")).collect();
-    let markers: Vec<_> = series.after(0).map(|it| series.marker(prefix, it.version)).collect();
+    let versions =
+        Vec::from_iter(series.after(0).map(|it| it.version).chain([series.latest() + 1]));
+    let markers = Vec::from_iter(versions.iter().map(|version| series.marker(prefix, *version)));
     let query = format!(
         "SELECT proname::text FROM pg_proc WHERE proname IN ('{}')
             AND pronamespace IN (SELECT relnamespace FROM {})
@@ -139,8 +118,9 @@ async fn version(pool: &Arc<Pool<Postgres>>, prefix: &str, series: &Series) -> R
     );
     let rows = pool.run(query).await?;
     let found = rows.iter().map(|row| row.text(0)).collect::<Result<Vec<_>, _>>()?;
-    let present = series.after(0).zip(&markers).take_while(|(_, marker)| found.contains(marker));
-    Ok(present.last().map_or(0, |(migration, _)| migration.version))
+    let present =
+        versions.into_iter().zip(&markers).take_while(|(_, marker)| found.contains(marker));
+    Ok(present.last().map_or(0, |(version, _)| version))
 }
 
 const fn tables(part: Part) -> &'static [&'static str] {

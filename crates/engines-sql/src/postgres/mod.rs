@@ -76,12 +76,11 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     let is_advisory = take_advisory_mode(url)?;
     let pool = engine_pool(url, &prefix)?;
     pool.driver().login.password().await?;
-    let mut guarantees = checks::check_server(&pool, is_advisory).await?;
+    let guarantees = checks::check_server(&pool, is_advisory).await?;
     if is_advisory {
         pgpool::refuse_advisory_locks(&pool).await?;
     }
     let schema = Arc::new(Schema::open(pool.clone(), prefix).await?);
-    guarantees.weaknesses.extend(schema.tokens().weakness());
     let channel = (guarantees.wakes == Wakes::Told).then_some(schema.prefix());
     let listener = Arc::new(Listener::new(pool.clone(), channel));
     let releases = ReleaseBatch::new(schema.clone());

@@ -1,6 +1,6 @@
 //! libpq's password file, whose lines are `host:port:database:user:password`.
 
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::Once;
@@ -48,7 +48,7 @@ impl Passfile {
         let own_user = std::env::var("USER").or_else(|_| std::env::var("LOGNAME")).ok();
         let user = config.get_user().or(own_user.as_deref()).unwrap_or_default();
         let database = config.get_dbname().unwrap_or(user);
-        text.trim_start_matches('\u{feff}').lines().find_map(|line| {
+        text.lines().find_map(|line| {
             hosts.iter().find_map(|host| password_in(line, [host, &port, database, user]))
         })
     }
@@ -59,7 +59,7 @@ impl Passfile {
         if found.mode() & 0o077 != 0 {
             return Err(io::Error::other("others have access to it; run `chmod 600` on it"));
         }
-        io::read_to_string(std::fs::File::open(&self.0)?.take(BYTES_MAX))
+        althing_text::read_text(std::fs::File::open(&self.0)?, BYTES_MAX)
     }
 }
 

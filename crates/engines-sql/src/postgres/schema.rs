@@ -9,18 +9,17 @@ use althing_engine_api::{Error, ErrorKind};
 
 use super::driver::{FREQUENT, Postgres};
 use super::migrations;
-use crate::sql::migrations::{Series, Tokens};
+use crate::sql::migrations::{Part, Series};
 use crate::sql::{Lane, Pool, Row, Value};
 
 /// What a worker calls all day. None of their arguments is ever NULL.
-const FREQUENT_ROUTINES: [&str; 10] = [
+const FREQUENT_ROUTINES: [&str; 9] = [
     "list",
     "queue_counts_4",
     "queue_renew",
     "queue_send",
     "queue_settle",
     "queue_status",
-    "queue_take",
     "queue_take_4",
     "renew",
     "say",
@@ -33,26 +32,21 @@ pub(super) struct Schema {
     prefix: String,
     /// The name of the PostgreSQL schema, quoted as an identifier.
     name: String,
-    tokens: Tokens,
 }
 
 impl Schema {
     /// Finds and migrates the tables. If there are none, creates them in the role's current schema.
     pub(super) async fn open(pool: Arc<Pool<Postgres>>, prefix: String) -> Result<Self, Error> {
         let found = locate(&pool, &prefix).await?;
-        let tokens = migrations::run_for_locks(&pool, &prefix).await?;
+        migrations::run(&pool, &prefix, &migrations::series(Part::Locks)).await?;
         let found = if found.is_some() { found } else { locate(&pool, &prefix).await? };
         let dropped =
             || Error::new(ErrorKind::Server, "Althing's tables were dropped after their creation");
-        Ok(Self { name: found.ok_or_else(dropped)?, pool, prefix, tokens })
+        Ok(Self { name: found.ok_or_else(dropped)?, pool, prefix })
     }
 
     pub(super) fn prefix(&self) -> &str {
         &self.prefix
-    }
-
-    pub(super) const fn tokens(&self) -> &Tokens {
-        &self.tokens
     }
 
     /// Returns the `search_path` under which the functions find their tables.
@@ -63,11 +57,6 @@ impl Schema {
     /// Runs the missing migrations of another part in this schema.
     pub(super) async fn migrate(&self, series: &Series) -> Result<(), Error> {
         migrations::run(&self.pool, &self.prefix, series).await
-    }
-
-    /// Returns the version of the queues' routines.
-    pub(super) async fn migrate_queues(&self) -> Result<u32, Error> {
-        migrations::run_for_queues(&self.pool, &self.prefix).await
     }
 
     /// Calls a function in one round trip.
@@ -89,7 +78,7 @@ impl Schema {
               WHERE (SELECT set_config('search_path', ${last}, true)) IS NOT NULL",
             parameters.join(",")
         );
-        // An older client can create a second set of tables in another schema. Locks are then no
+        // A copy can put a second set of tables into another schema. Locks are then no
         // longer exclusive, so grants and renewals must fail.
         if matches!(routine, "grant" | "renew") {
             query += &format!(" AND (SELECT count(*) FROM {}) <= 1", lease_tables_sql(prefix));
@@ -105,7 +94,7 @@ impl Schema {
         Ok(rows)
     }
 
-    /// Returns the query of a request without a function. It works on the tables of every version.
+    /// Returns the query of a request without a function.
     fn plain_query(&self, request: &str) -> Option<String> {
         let tables = || format!("{}.{}", self.name, self.prefix);
         match request {

@@ -235,7 +235,7 @@ fn personal_file(name: &str) -> Option<String> {
 }
 
 fn read_roots(file: String) -> Result<Authorities, Error> {
-    let text = pem::read(&file, "sslrootcert", "CERTIFICATE")?;
+    let text = pem::read(&file, "sslrootcert", pem::Section::Certificate)?;
     Authorities::from_bundle(text.as_bytes()).ok_or_else(|| {
         Error::new(ErrorKind::Input, format!("the certificates in `{file}` cannot be read"))
     })
@@ -277,7 +277,7 @@ fn revoke(
         }
     }
     for file in files {
-        let text = pem::read(&file, "sslcrl", "CRL")?;
+        let text = pem::read(&file, "sslcrl", pem::Section::RevocationList)?;
         for list in CertificateRevocationListDer::pem_slice_iter(text.as_bytes()) {
             let list = list.map_err(|_| unreadable(&file))?;
             authorities.revoke(&list).map_err(|_| unreadable(&file))?;

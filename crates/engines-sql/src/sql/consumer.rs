@@ -11,7 +11,7 @@ use althing_engine_api::queue::{
     AttemptRecord, ClaimOptions, Claimed, ConsumerSettings, GroupName, Outcome, Receipt,
     Subscription,
 };
-use althing_engine_api::support::consuming::{claim_or_wait, dead_by_expiry, log_burial};
+use althing_engine_api::support::consuming::{claim_or_wait, log_burial};
 use althing_engine_api::support::idle::Idle;
 use althing_engine_api::support::line::poll_interval;
 use althing_engine_api::sync::Mutex;
@@ -187,18 +187,11 @@ impl Subscription for Consumer {
         self.step_aside().await;
     }
 
-    fn checks_pace(&self) -> bool {
-        self.routines.version() >= 4
-    }
-
     fn next_turn(&self) -> Option<Duration> {
         *self.next_turn.lock()
     }
 
     async fn expire(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
-        if self.routines.version() < 4 {
-            return self.settle(&dead_by_expiry(receipts)).await;
-        }
         let held = self.find_held(GroupRequest::Expire(receipts.to_vec()), receipts).await?;
         if self.holds_others_up.load(Ordering::Relaxed) {
             self.wakeups.announce(self.group.queue(), Called::Next(receipts.len())).await;

@@ -11,8 +11,6 @@ use althing_engine_api::support::cursor::Cursor;
 
 use super::{Value, microseconds};
 
-/// The version of the routines that this client installs.
-pub(crate) const LATEST_VERSION: u32 = 4;
 pub(crate) const TOO_EARLY: i64 = -1;
 
 /// One call, which is one transaction. Each variant names the rows that it returns.
@@ -132,23 +130,9 @@ pub(crate) enum Replay {
 }
 
 impl Request {
-    /// Downgrades the request for the routines of this `version`. Returns `None` if they do not
-    /// support it, and the caller then assumes an empty result.
-    pub(crate) fn for_version(mut self, version: u32) -> Option<Self> {
-        match &mut self {
-            _ if version >= 3 => {}
-            Self::Group(_, GroupRequest::RecordAttempts(_) | GroupRequest::IsUnfinished(_)) => {
-                return None;
-            }
-            Self::Group(_, GroupRequest::Settle { is_counted, .. }) => *is_counted = true,
-            _ => {}
-        }
-        Some(self)
-    }
-
     /// Returns the name and the arguments of the stored routine. The lists among the arguments come
     /// last, and have equal lengths.
-    pub(crate) fn encode(self, version: u32) -> (&'static str, Vec<Value>) {
+    pub(crate) fn encode(self) -> (&'static str, Vec<Value>) {
         let (group, (routine, more)) = match self {
             Self::Names => return ("queue_names", Vec::new()),
             Self::Sweep => return ("queue_sweep", Vec::new()),
@@ -171,35 +155,30 @@ impl Request {
                 let encode =
                     |(id, slack): (_, Option<_>)| (Some(id), slack.map_or(-1, microseconds));
                 let (ids, slacks) = ids.into_iter().map(encode).unzip();
-                let mut arguments =
-                    vec![queue.into(), REPLACED_RETENTION.into(), Value::Texts(ids)];
-                if version < 4 {
-                    return ("queue_replace", arguments);
-                }
-                arguments.push(Value::Numbers(slacks));
+                let retention = REPLACED_RETENTION.into();
+                let arguments =
+                    vec![queue.into(), retention, Value::Texts(ids), Value::Numbers(slacks)];
                 return ("queue_replace_4", arguments);
             }
             Self::Create(group) => (group, ("queue_create", Vec::new())),
-            Self::Group(group, request) => (group, request.encode(version)),
+            Self::Group(group, request) => (group, request.encode()),
         };
         (routine, [group.queue().into(), group.group().into()].into_iter().chain(more).collect())
     }
 }
 
 impl GroupRequest {
-    fn encode(self, version: u32) -> (&'static str, Vec<Value>) {
+    fn encode(self) -> (&'static str, Vec<Value>) {
         match self {
             Self::Detach => ("queue_detach", Vec::new()),
-            Self::Counts { .. } if version < 4 => ("queue_counts", Vec::new()),
             Self::Counts { limit } => ("queue_counts_4", vec![signed(limit).into()]),
             Self::Forget => ("queue_forget", Vec::new()),
             Self::Claim { limit, lease, attempts_max, running_max, pace } => {
                 let limits = [attempts_max, running_max.unwrap_or(0)].map(signed);
                 let mut numbers = vec![signed(limit), microseconds(lease), limits[0], limits[1]];
                 let pace = pace.map(|pace| [microseconds(pace.interval), pace.burst.into()]);
-                numbers.extend(pace.unwrap_or_default().into_iter().filter(|_| version >= 4));
-                let routine = if version < 4 { "queue_take" } else { "queue_take_4" };
-                (routine, numbers.into_iter().map(Value::from).collect())
+                numbers.extend(pace.unwrap_or_default());
+                ("queue_take_4", numbers.into_iter().map(Value::from).collect())
             }
             Self::Expire(receipts) => ("queue_expire", encode_receipts(receipts.iter()).into()),
             Self::Renew { lease, receipts } => {
@@ -247,7 +226,6 @@ impl GroupRequest {
             Self::HastenRetries(before) => ("queue_hasten_retries", vec![before.into()]),
             Self::Cancel(id) => ("queue_cancel", vec![id.into()]),
             Self::Discard(positions) => ("queue_discard", vec![Value::Numbers(positions)]),
-            Self::Control if version < 4 => ("queue_control", Vec::new()),
             Self::Control => ("queue_status", Vec::new()),
             Self::PauseFor(time) => ("queue_pause_for", vec![time.into()]),
             Self::Pause(is_paused) => ("queue_pause", vec![Value::Flag(is_paused)]),

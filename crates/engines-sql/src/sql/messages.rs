@@ -21,9 +21,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use althing_engine_api::queue::{
-    AttemptRecord, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ConsumerSettings, Control, Counts, Feature,
-    Found, GroupName, Listing, Message, MessageQueues, Peeked, Policy, Purge, QueueGuarantees,
-    Record, Stage, State, Status, Subscription, Unrelayed,
+    AttemptRecord, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ConsumerSettings, Control, Counts, Found,
+    GroupName, Listing, Message, MessageQueues, Peeked, Policy, Purge, QueueGuarantees, Record,
+    Stage, State, Status, Subscription, Unrelayed,
 };
 use althing_engine_api::support::cursor::Cursor;
 use althing_engine_api::{Error, ErrorKind};
@@ -32,26 +32,19 @@ use async_trait::async_trait;
 
 use super::Row;
 use super::consumer::Consumer;
-use super::message_requests::{GroupRequest, LATEST_VERSION, Replay, Request, signed};
+use super::message_requests::{GroupRequest, Replay, Request, signed};
 use super::unrelayed::OwnOutbox;
 use super::wakeups::{Called, Wakeups};
 
 /// How many delayed messages a count visits at first, and the factor by which that grows.
 const COUNT_LIMIT_AND_GROWTH: (u64, u64) = (1000, 4);
 
-const OUTDATED: &str = "its routines are old; run the script of `althing schema` as their owner";
-
 /// A database on which the routines of message queues are installed.
 #[async_trait]
 pub(crate) trait MessageRoutines: fmt::Debug + Send + Sync + 'static {
     async fn call(&self, request: Request) -> Result<Vec<Row>, Error>;
 
-    /// Returns the version of the routines. A user who may not migrate keeps an older one.
-    fn version(&self) -> u32 {
-        LATEST_VERSION
-    }
-
-    /// Returns whether its index of the retries also has those that older consumers have stored.
+    /// Returns whether its index of the retries also has those from before version 4.
     fn indexes_all_retries(&self) -> bool {
         true
     }
@@ -78,8 +71,7 @@ pub(crate) fn open(
     wakeups: impl Wakeups,
     outbox: OwnOutbox,
 ) -> Arc<dyn MessageQueues> {
-    let mut guarantees = QueueGuarantees::complete(wakeups.wakes());
-    guarantees.refused.extend((routines.version() < 3).then_some((Feature::Replace, OUTDATED)));
+    let guarantees = QueueGuarantees::complete(wakeups.wakes());
     Arc::new(Queues {
         routines: Arc::new(routines),
         wakeups: Arc::new(wakeups),
@@ -97,13 +89,6 @@ struct Queues {
 }
 
 impl Queues {
-    fn require_version(&self, version: u32) -> Result<(), Error> {
-        if self.routines.version() < version {
-            return Err(Error::new(ErrorKind::Unsupported, OUTDATED));
-        }
-        Ok(())
-    }
-
     /// Makes a call that can make a message ready.
     async fn change(&self, group: &GroupName, request: GroupRequest) -> Result<Vec<Row>, Error> {
         let rows = self.routines.call_on(group, request).await?;
@@ -178,9 +163,6 @@ impl MessageQueues for Queues {
     }
 
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
-        if messages.iter().any(|message| message.delay_slack().is_some()) {
-            self.require_version(4)?;
-        }
         let mut ids = BTreeSet::new();
         let is_first = |it: &&'_ Message| it.chosen_id().is_none_or(|id| ids.insert(id.to_owned()));
         let unique: Vec<Message> = messages.iter().filter(is_first).cloned().collect();
@@ -219,7 +201,7 @@ impl MessageQueues for Queues {
             let rows = self.routines.call_on(group, GroupRequest::Counts { limit }).await?;
             let Some(row) = rows.first() else { return Ok(None) };
             let counts = read_counts(row)?;
-            if counts.delayed < limit || self.routines.version() < 4 {
+            if counts.delayed < limit {
                 return Ok(Some(counts));
             }
 
@@ -310,13 +292,11 @@ impl MessageQueues for Queues {
     }
 
     async fn retries(&self, group: &GroupName, limit: usize) -> Result<Vec<Peeked>, Error> {
-        self.require_version(3)?;
         let rows = self.routines.call_on(group, GroupRequest::Retries(limit)).await?;
         rows.into_iter().map(|row| Ok(take_peeked(row, Stage::Delayed)?.1)).collect()
     }
 
     async fn find(&self, group: &GroupName, id: &str) -> Result<Option<Found>, Error> {
-        self.require_version(3)?;
         let mut rows = self.routines.call_on(group, GroupRequest::Find(id.to_owned())).await?;
         let Some(row) = rows.pop() else { return Ok(None) };
         let state = row.text(9)?;
@@ -327,12 +307,10 @@ impl MessageQueues for Queues {
     }
 
     async fn hasten(&self, group: &GroupName, delayed: &[Peeked]) -> Result<u64, Error> {
-        self.require_version(3)?;
         first_count(&self.change(group, GroupRequest::Hasten(Cursor::of_each(delayed)?)).await?)
     }
 
     async fn hasten_retries(&self, group: &GroupName) -> Result<u64, Error> {
-        self.require_version(4)?;
         if !self.routines.indexes_all_retries() {
             return Err(Error::new(ErrorKind::Unsupported, "it cannot list all retries"));
         }
@@ -354,7 +332,6 @@ impl MessageQueues for Queues {
     }
 
     async fn discard(&self, group: &GroupName, dead: &[Peeked]) -> Result<u64, Error> {
-        self.require_version(3)?;
         let positions = Cursor::positions(dead)?.into_iter().map(signed).collect();
         first_count(&self.routines.call_on(group, GroupRequest::Discard(positions)).await?)
     }
@@ -368,17 +345,13 @@ impl MessageQueues for Queues {
         let Some(row) = rows.first() else { return Ok(None) };
 
         let mut status = Status::new(Control::new(row.number(0)? != 0, &row.text(1)?));
-        if self.routines.version() >= 4 {
-            let totals =
-                [row.count(3)?, row.count(4)?, row.count(5)?, row.count(6)?, row.count(7)?];
-            status.paused_for = Some(row.duration(2)?).filter(|rest| !rest.is_zero());
-            status.totals = Some(totals.into());
-        }
+        let totals = [row.count(3)?, row.count(4)?, row.count(5)?, row.count(6)?, row.count(7)?];
+        status.paused_for = Some(row.duration(2)?).filter(|rest| !rest.is_zero());
+        status.totals = Some(totals.into());
         Ok(Some(status))
     }
 
     async fn pause_for(&self, group: &GroupName, time: Duration) -> Result<bool, Error> {
-        self.require_version(4)?;
         Ok(!self.routines.call_on(group, GroupRequest::PauseFor(time)).await?.is_empty())
     }
 

@@ -2,24 +2,23 @@
 //!
 //! A database has version N of a part if it has the routine `PREFIX_schema_N`, or
 //! `PREFIX_queue_schema_N`. Each client looks for the version that it was built with, and runs the
-//! missing migrations under a lock.
+//! missing migrations under a lock. It refuses a database that has the next version.
 //!
 //! Each part has a folder. `tables_N.sql` is the change of tables that version N has made, and is
 //! never edited after a release. `routines.sql` has all current routines. It ends the latest
 //! migration, and ends with the routines that mark the versions. A migration follows these rules:
 //!
-//! - It keeps older clients working. It drops no table, column or version routine, and a routine
-//!   with other arguments or another meaning gets a new name.
+//! - It drops no routine that marks a version, or a client of that version would migrate again.
+//! - On MySQL, a changed procedure gets a new name, because an existing one stays as it is.
 //! - It can be repeated after an interruption, because MySQL commits each statement.
 //! - It takes no longer than a request, so it rewrites no large table.
 //!
 //! SQLite and Redis need none, because their routines are part of the client.
 
-use althing_engine_api::engine::Weakness;
 use althing_engine_api::queue::{
     BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, LEASE_EXPIRED_REASON, Message,
 };
-use althing_engine_api::support::logging;
+use althing_engine_api::support::format::Format;
 use althing_engine_api::support::turns::{BOOKING_HORIZON, LATENESS_MAX};
 use althing_engine_api::{Error, ErrorKind};
 
@@ -56,23 +55,6 @@ pub struct Migration {
     pub statements: &'static str,
 }
 
-/// How the installed routines of locks draw tokens. A user who may not migrate keeps the routines
-/// of the first migration, whose tokens can repeat after a restore.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Tokens {
-    FollowClock,
-    Counted(Weakness),
-}
-
-impl Tokens {
-    pub(crate) fn weakness(&self) -> Option<Weakness> {
-        match self {
-            Self::FollowClock => None,
-            Self::Counted(weakness) => Some(weakness.clone()),
-        }
-    }
-}
-
 impl Series {
     pub(crate) fn latest(&self) -> u32 {
         self.migrations.last().map_or(0, |migration| migration.version)
@@ -90,51 +72,22 @@ impl Series {
         }
     }
 
-    /// Describes the tokens of a database that has only the first migration of locks.
-    pub(crate) fn counted_tokens(&self, prefix: &str) -> Tokens {
-        Tokens::Counted(Weakness {
-            word: "old-routines",
-            found: "the user may not upgrade the routines of locks, so fencing tokens can repeat \
-                    after a restore"
-                .to_owned(),
-            remedy: self.remedy(prefix, self.migrations[0].version),
-            is_grave: false,
-        })
-    }
-
-    /// Returns the installed version of the queue routines if the migration was denied and that
-    /// version is still usable. Otherwise returns `error`.
-    pub(crate) async fn older_queues(
-        &self,
-        prefix: &str,
-        error: Error,
-        found: impl Future<Output = Result<u32, Error>>,
-    ) -> Result<u32, Error> {
-        if error.kind() != ErrorKind::Denied {
-            return Err(error);
+    /// Returns whether a database with the version `found` needs migrations. A client that
+    /// `only_looks` may not run those of queues.
+    pub(crate) fn is_due(&self, prefix: &str, found: u32, only_looks: bool) -> Result<bool, Error> {
+        let latest = self.latest();
+        Format { subject: "the schema", number: latest }
+            .check(self.marker(prefix, found), found)?;
+        if found == latest || !only_looks || self.part == Part::Locks {
+            return Ok(found < latest);
         }
-        let Ok(found @ 2..) = found.await else { return Err(error) };
-        let lacks = match found {
-            2 => {
-                "attempts leave no record, postponing costs an attempt, and sent ticks can pile up"
-            }
-            _ => "expired messages count as dead, and a rate allows no burst",
-        };
-        logging::warn!(
-            "the user may not upgrade the routines of queues, so {lacks} ({})",
-            self.remedy(prefix, found)
-        );
-        Ok(found)
-    }
 
-    /// Returns the version of queues with which a client that only looks makes do, unless it is too
-    /// old to be read.
-    pub(crate) fn as_found(found: u32) -> Option<Result<u32, Error>> {
-        match found {
-            0 => Some(Err(Error::new(ErrorKind::NotFound, "the database has no queues"))),
-            1 => None,
-            _ => Some(Ok(found)),
+        if found == 0 {
+            return Err(Error::new(ErrorKind::NotFound, "the database has no queues"));
         }
+        let message = format!("the tables of queues have version {found}, and need {latest}");
+        let hint = format!("start a worker, or {}", self.remedy(prefix, found));
+        Err(Error::new(ErrorKind::Server, message).with_hint(hint))
     }
 
     /// Returns the error for a user who may not migrate from the version `found`.

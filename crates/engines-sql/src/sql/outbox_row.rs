@@ -34,7 +34,7 @@ pub fn bytes_max(message: &Message) -> usize {
     store.map_or(BATCH_BYTES_MAX, |name| of_sql_engine + Message::default().header(name, "").size())
 }
 
-/// Encodes headers for the column `headers`. Prefers lines, which older relays can read too. Uses
+/// Encodes headers for the column `headers`. Prefers lines, which people can read. Uses
 /// JSON if lines would change a header, such as by trimming its spaces.
 pub fn encode_headers(message: &Message) -> String {
     let lines = message.encode_headers();

@@ -45,10 +45,8 @@ impl Lane {
             "queue_renew" => Self::MessageRenewal,
             "renew" | "claims" => Self::SessionRenewal,
             "line" | "lines" | "counts" | "keys" | "list" | "reads" => Self::Ordinary(Effect::Look),
-            "queue_names" | "queue_counts" | "queue_list" | "queue_peek" | "queue_control"
-            | "queue_unfinished" | "queue_find" | "queue_retries" | "queue_status" => {
-                Self::Messages(Effect::Look)
-            }
+            "queue_names" | "queue_counts" | "queue_list" | "queue_peek" | "queue_unfinished"
+            | "queue_find" | "queue_retries" | "queue_status" => Self::Messages(Effect::Look),
             _ if routine.starts_with("queue_") => Self::Messages(Effect::Change),
             _ => Self::Ordinary(Effect::Change),
         }

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::call::Call;
 use super::connections::{Connections, Open};
+use super::format;
 use super::routines::{self, Tables};
 use crate::sql::Row;
 
@@ -45,7 +46,13 @@ impl File {
     pub(super) fn open(path: &Path, prefix: &str) -> Result<Self, Error> {
         let connections = Arc::new(Connections::open(path)?);
         let failed = |error| map_error(error, format!("cannot use the file {}", path.display()));
-        connections.write(|open| create_schema(&mut open.connection, prefix).map_err(failed))?;
+        connections.write(|open| {
+            for part in [format::LOCKS, format::QUEUES] {
+                let found = format::read(&open.connection, prefix, part).map_err(failed)?;
+                part.1.check(path.display(), found.unwrap_or_default())?;
+            }
+            create_schema(&mut open.connection, prefix).map_err(failed)
+        })?;
         let (writer, calls) = mpsc::channel(Self::CALLS_MAX);
         let (sync_queue, awaiting_sync) = std::sync::mpsc::sync_channel(Self::CALLS_MAX);
         let shared = connections.clone();
@@ -245,6 +252,9 @@ fn create_schema(connection: &mut Connection, prefix: &str) -> rusqlite::Result<
 
 fn create_missing(connection: &Connection, prefix: &str) -> rusqlite::Result<()> {
     connection.execute_batch(&SCHEMA.replace("{prefix}", prefix))?;
+    if format::read(connection, prefix, format::LOCKS)?.is_none() {
+        format::write(connection, prefix, format::LOCKS)?;
+    }
     if connection.prepare(&format!("SELECT * FROM {prefix}_numbers"))?.exists([])? {
         return Ok(());
     }

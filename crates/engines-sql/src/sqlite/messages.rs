@@ -10,6 +10,7 @@ use althing_engine_api::queue::{
 use rusqlite::types::{Null, ValueRef};
 use rusqlite::{CachedStatement, Connection, OptionalExtension as _, Params, Result, params};
 
+use super::format;
 use super::operating::page;
 use super::room::require_room;
 use super::routines::unix_micros;
@@ -18,7 +19,7 @@ use crate::sql::{Row, Value, microseconds};
 
 pub(super) const ROWS_MAX: i64 = BATCH_MESSAGES_MAX as i64;
 
-/// The columns of the groups that later versions have added.
+/// The columns of the groups that a file without a format number can lack.
 const ADDED_COLUMNS: [(&str, &str); 8] = [
     ("is_paused", "INTEGER NOT NULL DEFAULT 0"),
     ("policy", "TEXT NOT NULL DEFAULT ''"),
@@ -30,8 +31,11 @@ const ADDED_COLUMNS: [(&str, &str); 8] = [
     ("discarded", "INTEGER NOT NULL DEFAULT 0"),
 ];
 
-/// Creates the tables, indexes and columns that are missing.
+/// Creates the tables, or migrates those without a format number.
 pub(super) fn install(connection: &Connection, prefix: &str) -> Result<()> {
+    if format::read(connection, prefix, format::QUEUES)?.is_some() {
+        return Ok(());
+    }
     connection.execute_batch(&include_str!("messages.sql").replace("{prefix}", prefix))?;
 
     let groups = format!("{prefix}_queue_groups");
@@ -43,7 +47,7 @@ pub(super) fn install(connection: &Connection, prefix: &str) -> Result<()> {
             connection.execute_batch(&format!("ALTER TABLE {groups} ADD COLUMN {name} {kind}"))?;
         }
     }
-    Ok(())
+    format::write(connection, prefix, format::QUEUES)
 }
 
 /// Returns whether a request often has nothing to write. See [`run_if_read_only`].

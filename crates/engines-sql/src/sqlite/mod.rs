@@ -14,6 +14,7 @@
 mod call;
 mod connections;
 mod file;
+mod format;
 mod identity;
 mod messages;
 mod operating;

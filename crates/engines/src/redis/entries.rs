@@ -12,8 +12,6 @@ use super::wait_queues::microseconds;
 
 /// The keys whose changes `state.lua` repeats on a channel of their own.
 const JOB_PREFIXES: [&str; 2] = ["althing/jobs/", "althing/job-drains/"];
-/// Older clients do not repeat them, so a watch of these keys also polls at this interval.
-const JOB_POLL_US: u64 = 10_000_000;
 
 #[async_trait]
 #[prove_send_once]
@@ -69,7 +67,7 @@ impl Entries for Redis {
                 self.server.subscribe(&listener).await?;
                 let found: Vec<RawEntry> = self.server.run_script("list", prefix).await?;
                 let ends = found.iter().filter_map(|found| u64::try_from(found.3).ok());
-                let last_us = ends.chain(is_of_jobs.then_some(JOB_POLL_US)).min();
+                let last_us = ends.min();
                 let is_as_known = found.into_iter().map(to_entry).eq(known.iter().cloned());
                 if !is_as_known || self.wait_for_wakeup(&listener, last_us).await {
                     return Ok(());

@@ -76,16 +76,9 @@ local function call_idle(count)
   end
 end
 
--- Returns whether all subscribers stand in line. Older consumers do not. A cluster counts only
--- those of one node, and a user may lack the right to ask.
-local function has_line()
-  local counts = not IS_CLUSTER and redis.pcall('PUBSUB', 'NUMSUB', group, group .. ':idle')
-  return counts and not counts.err and counts[2] > 0 and counts[2] == counts[4]
-end
-
--- Wakes this many consumers, or else all.
+-- Wakes this many consumers, or else all. A cluster cannot tell whether one still subscribes.
 local function announce(count)
-  if count and has_line() then
+  if count and not IS_CLUSTER then
     return call_idle(count)
   end
   tell('q:' .. name)

@@ -378,10 +378,6 @@ impl Subscription for Consumer {
         self.step_aside().await;
     }
 
-    fn checks_pace(&self) -> bool {
-        true
-    }
-
     fn next_turn(&self) -> Option<Duration> {
         *self.next_turn.lock()
     }

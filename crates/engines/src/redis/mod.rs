@@ -51,11 +51,14 @@ use althing_engine_api::EngineUrl;
 use althing_engine_api::Error;
 use althing_engine_api::engine::{Engine, Guarantees, Obstruction};
 use althing_engine_api::queue::MessageQueues;
+use althing_engine_api::support::format::Format;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
 use pubsub::Listener;
 use server::Server;
+
+const FORMAT: Format = Format { subject: "the data in", number: 1 };
 
 /// The engine on Redis.
 #[derive(Debug)]
@@ -77,7 +80,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     }
     // Detect missing permissions now instead of during the first wait.
     server.subscribe(&server.register_listener(["greeting".to_owned()], "")).await?;
-    server.run_script::<u64>("greet", None::<&str>).await?;
+    FORMAT.check(&guarantees.engine, server.run_script("greet", None::<&str>).await?)?;
     Ok(Arc::new(Redis { server, guarantees }))
 }
 

@@ -172,8 +172,8 @@ impl Server {
     /// group's line, unless that is empty. Sends no request.
     pub(super) fn register_queue_listener(&self, group: &GroupName, id: &str) -> Listener {
         let all = format!("{}:q:{group}", self.queue_root(group.queue()));
-        let own = [format!("{all}:idle"), format!("{all}:idle:{id}")];
-        let channels = [all].into_iter().chain(own.into_iter().filter(|_| !id.is_empty()));
+        let own = (!id.is_empty()).then(|| format!("{all}:idle:{id}"));
+        let channels = [all].into_iter().chain(own);
         self.events.pubsub.register_listener(channels.collect(), "")
     }
 

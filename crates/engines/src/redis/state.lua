@@ -3,6 +3,7 @@
 --
 -- KEYS[1] is the prefix of every key, in braces. RESOURCE stands for `KIND:NAME`.
 --
+--   :format            the format of all keys, also those of queues; absent in format 1
 --   :last              the last token, revision or lease ID issued
 --   :back              the total of backward clock steps, in microseconds
 --   :ends              leases and entries (`lease:ID`, `entry:KEY`), sorted by expiry time
@@ -99,10 +100,12 @@ end
 
 local operations = {}
 
--- Checks that the user has write permission.
+-- Checks that the user has write permission, and returns the format of the keys. A restricted user
+-- has MGET, but not GET.
 function operations.greet()
   allow_writes_when_full()
-  return next_number()
+  next_number()
+  return tonumber(call('MGET', root .. 'format')[1] or 1)
 end
 
 function operations.grant(length)

@@ -50,12 +50,12 @@ impl Tls {
 
 impl Files {
     fn read(&self) -> Result<TlsCertificates, Error> {
-        let read = |path: &Option<String>, option, label| {
-            path.as_ref().map(|path| pem::read(path, option, label).map(Vec::from)).transpose()
+        let read = |path: &Option<String>, option, section| {
+            path.as_ref().map(|path| pem::read(path, option, section).map(Vec::from)).transpose()
         };
-        let root_cert = read(&self.ca, "ca", "CERTIFICATE")?;
-        let cert = read(&self.cert, "cert", "CERTIFICATE")?;
-        let client_tls = match (cert, read(&self.key, "key", "KEY")?) {
+        let root_cert = read(&self.ca, "ca", pem::Section::Certificate)?;
+        let cert = read(&self.cert, "cert", pem::Section::Certificate)?;
+        let client_tls = match (cert, read(&self.key, "key", pem::Section::Key)?) {
             (Some(client_cert), Some(client_key)) => {
                 Some(ClientTlsConfig { client_cert, client_key })
             }

@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use althing_engine_api::EngineUrl;
 use althing_engine_api::engine::{Durability, Engine, Guarantees, Reach, Wakes};
+use althing_engine_api::support::format::Format;
 use althing_engine_api::support::member_names::MemberNameCache;
 use althing_engine_api::{Error, ErrorKind};
 
@@ -31,6 +32,8 @@ use ensemble::{Ensemble, with_timeout};
 use first_contact::{Survey, first_session};
 use leases::Leases;
 use nodes::{Paths, encode};
+
+const FORMAT: Format = Format { subject: "the data in", number: 1 };
 
 /// The oldest version with reliable container nodes.
 const VERSION_MIN: [u32; 3] = [3, 5, 3];
@@ -75,7 +78,14 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     }
     let shared = first_session(&ensemble, &survey).await?;
     let longest = shared.session_timeout();
-    let config = with_timeout(shared.get_config()).await;
+    let paths = Paths::new(&root);
+    let format_node = paths.format();
+    let (config, format) = tokio::join!(
+        with_timeout(shared.get_config()),
+        with_timeout(shared.get_data(&format_node))
+    );
+    let format = format.ok().and_then(|(digits, _)| String::from_utf8(digits).ok()?.parse().ok());
+    FORMAT.check(&engine, format.unwrap_or(Format::FIRST))?;
     // Frees this connection, because the server's limit may not allow a second session.
     drop(shared);
     let short = ensemble.open_session(PROBE_SESSION_TIMEOUT).await;
@@ -99,7 +109,6 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
         refused: Vec::new(),
         weaknesses: Vec::new(),
     };
-    let paths = Paths::new(&root);
     Ok(Arc::new(ZooKeeper {
         ensemble,
         paths,

@@ -45,6 +45,11 @@ impl Paths {
         format!("{}/{kind}", self.root)
     }
 
+    /// Returns the node with the number of the format. Format 1 has none.
+    pub(super) fn format(&self) -> String {
+        format!("{}/format", self.root)
+    }
+
     pub(super) fn entries(&self) -> String {
         format!("{}/entries", self.root)
     }

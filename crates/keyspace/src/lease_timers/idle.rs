@@ -4,7 +4,7 @@
 //! A leader that inherits leases first appends a *marker*, which is a checkpoint without leases.
 //! The marker promises that the first renewal of each inherited lease appears in the log. Every
 //! member can then tell which leases had no renewal in that leadership. A leadership without a
-//! marker proves nothing, because leaders of version 0.1.0 do not log those renewals.
+//! marker proves nothing, because a stored log of 0.1.0 lacks those renewals.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

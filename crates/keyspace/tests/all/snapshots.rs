@@ -92,27 +92,6 @@ fn every_truncation_and_every_flipped_bit_is_detected() {
     assert!(restore(&longer).is_err());
 }
 
-/// A format 2 snapshot from before authentication existed: one member and two keys, one of them
-/// attached to a lease.
-const FORMAT_2_SNAPSHOT: &str = "\
-    2a00000001616c74686b657973020300000000000000ffffffffffffffff0400000000000000b8e7f8af6d49\
-    2f291a00000002070000000000000005000000736576656e0000000000000000190000000605000000000000\
-    003c000000000000003c00000000000000060000000301000000612b00000004020000000000000000000000\
-    020000000000000001000000000000000000000000000000010100000031090000000304000000746965642b\
-    0000000403000000000000000000000003000000000000000100000000000000050000000000000001010000\
-    00341100000005020000000000000044fb2323b9378b48";
-
-#[test]
-fn a_snapshot_of_the_former_format_is_read() {
-    let digits =
-        FORMAT_2_SNAPSHOT.as_bytes().chunks(2).map(|pair| str::from_utf8(pair).expect("ASCII"));
-    let bytes = digits.map(|pair| u8::from_str_radix(pair, 16).expect("a hex number"));
-    let restored = restore(&bytes.collect::<Vec<u8>>()).expect("the snapshot is valid");
-    assert_eq!(restored.hash(), 11_117_738_252_904_557_476, "the hash that the old build computed");
-    assert_eq!((restored.key_count(), restored.leases().len()), (2, 1));
-    assert!(!restored.auth().is_enabled());
-}
-
 #[test]
 fn a_failed_restore_stays_failed() {
     let whole = stream(sample().snapshot());

@@ -1,13 +1,9 @@
 //! Creates the data folder of a new node from a backup.
 
-use std::path::Path;
-
 use althing_replication::runtime::Sink;
 use althing_replication::runtime::restore::{RestoreError, create_folder};
-use althing_storage::Store;
 
 use super::{Backup, BackupSummary, ReadOrRestoreError};
-use crate::data_folder::locate;
 use crate::settings::Settings;
 
 /// Creates the data folder of a new node from a backup.
@@ -44,11 +40,4 @@ pub fn restore(
     Ok(BackupSummary::of(&keyspace, bytes))
 }
 
-impl Backup {
-    /// Returns whether the stopped node in `folder` was restored or imported from this state.
-    pub fn is_origin_of(&self, folder: &Path) -> bool {
-        let mut keyspace = self.keyspace.clone();
-        keyspace.reset_for_new_cluster(0).is_ok()
-            && Store::is_restored_from(&locate(folder), keyspace.hash())
-    }
-}
+impl Backup {}

@@ -155,7 +155,7 @@ impl Api {
                 self.handle.metrics.operations.record_txn(&reply);
                 (reply, self.handle.replica.term())
             } else {
-                let applied = self.handle.propose_txn(&caller, txn).await?;
+                let applied = self.handle.propose(&caller, Command::of_txn(txn)).await?;
                 let Reply::Txn(reply) = applied.reply else {
                     unreachable!("a txn command returns a txn reply");
                 };

@@ -9,9 +9,9 @@ use std::time::Instant;
 
 use althing_core::NodeId;
 use althing_keyspace::{
-    AccessRequest, AuthState, Command, Compare, EventRef, KeyRange, LeaseTtl, OPERATIONS_MAX,
-    Operation, PasswordHash, Principal, Range, RangeReply, Rejection, SignIn, Snapshot, Txn,
-    TxnReply, View, validate, validate_range,
+    AccessRequest, AuthState, Command, Compare, EventRef, KeyRange, LeaseTtl, Operation,
+    PasswordHash, Principal, Range, RangeReply, Rejection, SignIn, Snapshot, Txn, TxnReply, View,
+    validate, validate_range,
 };
 use althing_replication::runtime::members::NewMember;
 use althing_replication::runtime::tls::unix_seconds;
@@ -23,7 +23,6 @@ use super::credentials::{CertificateName, Credentials};
 use super::status;
 use super::traces::in_span;
 use crate::handle::{Applied, Handle, NodeState, RequestError};
-use crate::known_commands::member_without_large_txns;
 use crate::tokens::token_digest_of;
 
 /// A read of at least this many keys runs on a blocking thread. A smaller read takes less time than
@@ -190,25 +189,6 @@ impl AuthorizedHandle {
         command: Command,
     ) -> Result<Applied, Status> {
         self.try_propose(principal, command).await.map_err(status::from_request_error)
-    }
-
-    /// Proposes a transaction of any size, unless a member is too old to apply it.
-    pub(super) async fn propose_txn(
-        &self,
-        principal: &Principal,
-        txn: Txn,
-    ) -> Result<Applied, Status> {
-        let command = Command::of_txn(txn);
-        if matches!(command, Command::LargeTxn(_)) {
-            self.linearizable_barrier().await?;
-            if let Some(member) = member_without_large_txns(&self.inner.shared) {
-                return Err(Status::failed_precondition(format!(
-                    "the member {member} cannot apply a transaction of more than {OPERATIONS_MAX} \
-                     operations; upgrade it"
-                )));
-            }
-        }
-        self.propose(principal, command).await
     }
 
     /// Works like [`Self::propose`], but returns a typed error.

@@ -8,7 +8,6 @@ use althing_etcd_file::users_without_etcd_password;
 use althing_keyspace::{Principal, Snapshot};
 use althing_replication::runtime::pace::pauses_while_active;
 use http::HeaderMap;
-use http::header::USER_AGENT;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -31,11 +30,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the format that a client needs: etcd's, unless the client names another.
 pub(super) fn requested_format(headers: &HeaderMap) -> BackupFormat {
-    let is_native = match headers.get(BackupFormat::HEADER) {
-        Some(name) => name == BackupFormat::Althing.name(),
-        // The first release of `althing snapshot save` names no format and reads only its own.
-        None => headers.get(USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"tonic/")),
-    };
+    let name = headers.get(BackupFormat::HEADER);
+    let is_native = name.is_some_and(|name| name == BackupFormat::Althing.name());
     if is_native { BackupFormat::Althing } else { BackupFormat::Etcd }
 }
 

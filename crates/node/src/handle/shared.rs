@@ -20,7 +20,6 @@ use tokio::sync::watch;
 
 use super::status::{MemberStatus, Status};
 use crate::compacted_hash::CompactedHash;
-use crate::known_commands::has_member_without_identities;
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::space_alarm::SpaceAlarm;
@@ -205,10 +204,6 @@ impl Host for Shared {
 
     fn started_members(&self) -> BTreeMap<NodeId, String> {
         self.keyspace().members().iter().map(|(id, it)| (*id, it.name.clone())).collect()
-    }
-
-    fn members_know_identities(&self) -> bool {
-        !has_member_without_identities(self)
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::Ipv4Addr;
-use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
@@ -11,10 +10,9 @@ use althing_replication::runtime::listener_set::Socket;
 use althing_replication::runtime::members::address;
 use althing_replication::runtime::recovery::{RecoveredNode, recover_identity};
 use althing_replication::runtime::{
-    self, NodeIdentity, PlainText, Transport, ask_peers, find_serving_peer, is_awaited,
-    require_no_rival,
+    self, NodeIdentity, PlainText, Transport, ask_peers, find_serving_peer, require_no_rival,
 };
-use althing_storage::{RealDisk, Store};
+use althing_storage::RealDisk;
 use tokio::runtime::Runtime;
 use tokio::sync::{oneshot, watch};
 
@@ -102,16 +100,6 @@ impl Startup {
         let _thread = NodeThread { stop, thread: Some(thread) };
         let handle = self.recover(peer, stopped, hand_over)?;
         Ok(Node { handle, client_address, client_tls, life, ended, _thread })
-    }
-
-    /// Returns whether the cluster that this node would join has added a member at its address,
-    /// and waits for its first start, in place of the stopped member in the folder `earlier`.
-    #[compile_once]
-    pub async fn is_awaited(&self, earlier: &Path, listens_without_tls: bool) -> bool {
-        let Ok(disk) = RealDisk::open(earlier) else { return false };
-        let earlier = Store::identity(&disk).ok().flatten().map(|it| it.node);
-        let transport = self.transport(listens_without_tls);
-        is_awaited(&self.settings.for_runtime(), &transport, earlier).await
     }
 
     /// Returns the one of these peer addresses at which a cluster has a leader.

@@ -294,7 +294,6 @@ fn key_errors_name_the_fault_and_never_quote_the_key() {
         (key.replace('\n', "").into_bytes(), "separate line"),
         (key.replace("PRIVATE", "ENCRYPTED PRIVATE").into_bytes(), "is encrypted"),
         (key.replacen("-----\n", legacy_encryption, 1).into_bytes(), "is encrypted"),
-        (key.encode_utf16().flat_map(u16::to_le_bytes).collect(), "save it as UTF-8"),
     ] {
         fs::write(&files.key, content).expect("writable");
         check(&files, reason);
@@ -313,7 +312,8 @@ async fn a_bom_hides_no_pem_section() {
         fs::write(folder.path().join("ca.crt"), bundle).expect("writable");
         for path in [&files.certificate, &files.key] {
             let text = fs::read_to_string(path).expect("readable");
-            fs::write(path, format!("\u{feff}{text}")).expect("writable");
+            let utf16 = "\u{feff}".encode_utf16().chain(text.encode_utf16());
+            fs::write(path, Vec::from_iter(utf16.flat_map(u16::to_le_bytes))).expect("writable");
         }
         let member = ReloadingTls::<PeerTls>::open(files).expect("valid files");
         assert!(can_connect(&member, &member).await);

@@ -30,12 +30,6 @@ def encode(value: object) -> str:
     return _ENCODER.encode({**whole, TYPES: types})
 
 
-def encode_untyped(value: object) -> str:
-    """Like `encode`, for an earlier release, which reads only JSON's own types."""
-    _split_all(value)
-    return _ENCODER.encode(value)
-
-
 def decode(text: str | bytes) -> Any:
     """Reverses `encode`."""
     whole = json.loads(text)

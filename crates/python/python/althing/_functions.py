@@ -61,6 +61,7 @@ class Functions:
         position = self._by_name[name]
         origin = {key: it for key, it in self._definitions[position][1]._asdict().items() if it}
         call = {"function": name, "origin": origin, "args": list(args), "kwargs": kwargs}
+        # Without `reads_types`, a worker of 0.3.0 would return a tuple as a list.
         submitter = {"has_slots": has_slots, "loaded": _LOADED, "reads_types": True}
         return _codec.encode(call), submitter | {"own": {self._owner: position}}
 
@@ -74,7 +75,7 @@ class Functions:
             raise kind(f"the worker lacks the function `{name}` (pass it to `work`)")
         position = call.get("own", {}).get(self._owner, self._by_name[name])
         function, own, late_imports = self._definitions[position]
-        # The calls of earlier releases have no origin.
+        # A stored call can lack its origin.
         if "origin" in call:
             wanted = Origin.of(call["origin"])
             if not own.matches(wanted):
@@ -92,7 +93,7 @@ class Functions:
         result = finished(function(*call["args"], **call["kwargs"]))
         self._edits.watch_loaded()
         _require_unchanged(late_imports)
-        return _codec.encode(result) if call.get("reads_types") else _codec.encode_untyped(result)
+        return _codec.encode(result)
 
 
 def _require_unchanged(late_imports: LateImports) -> None:

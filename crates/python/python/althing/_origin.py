@@ -72,7 +72,7 @@ class Origin(NamedTuple):
     def has_version_of(self, other: "Origin") -> bool:
         """Returns whether the code is the same, as far as both processes can tell."""
         if not other.version:
-            # The call is of an earlier release.
+            # A stored call can lack its version.
             return not (self.digest and other.digest) or self.digest == other.digest
         return all(other.version.get(part, own) == own for part, own in self.version.items())
 

@@ -138,8 +138,7 @@ pub(crate) fn mismatch_message(ours: Introduction, theirs: Introduction) -> Stri
     };
     format!(
         "cluster identity mismatch: this node has {} and the peer has {}; check that the address \
-         does not lead to another cluster, and that neither node has lost its data, was restored \
-         or went back to an older version",
+         does not lead to another cluster, and that neither node has lost its data or was restored",
         show(ours),
         show(theirs)
     )

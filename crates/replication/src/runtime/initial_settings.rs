@@ -3,8 +3,8 @@
 //! The IDs derive from these settings, and the log does not contain the initial cluster. With the
 //! record, a caller can start a node without knowing how it was created.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs::{self};
+use std::io::{self};
 use std::num::NonZero;
 use std::path::Path;
 
@@ -14,7 +14,6 @@ use crate::runtime::names::Names;
 use crate::runtime::settings::{MemberAddress, Settings};
 
 pub const FILE: &str = "initial-settings.json";
-const PARTIAL_FILE: &str = "initial-settings.partial";
 
 /// Whether `folder` is the data folder of a node. The check neither creates nor locks it.
 pub fn has_data(folder: &Path) -> bool {
@@ -59,13 +58,7 @@ impl Settings {
         if fs::read_to_string(&path).is_ok_and(|stored| stored == text) {
             return Ok(());
         }
-
-        let partial = self.data.join(PARTIAL_FILE);
-        let mut file = File::create(&partial)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(partial, path)?;
-        File::open(&self.data)?.sync_all()
+        althing_os::files::replace(&path, text.as_bytes(), 0o666)
     }
 
     /// A folder takes new names only once its log and its peers have accepted the program.

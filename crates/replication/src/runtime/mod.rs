@@ -27,7 +27,6 @@ mod names;
 pub mod pace;
 mod peer_positions;
 mod peers;
-pub mod pem;
 mod probes;
 mod proposals;
 mod proposed_command;
@@ -61,7 +60,7 @@ pub use proposed_command::ProposedCommand;
 pub use rivalry::{find_serving_peer, require_no_rival};
 pub use settings::{MemberAddress, Settings, SettingsError};
 pub use slowness::Slowness;
-pub use startup::{ask_peers, is_awaited};
+pub use startup::ask_peers;
 pub use wiring::{Runtime, Stopping};
 
 /// Returns a non-cryptographic random number for election timeouts, salts and IDs.

@@ -1,7 +1,7 @@
 //! The names of a machine and of its cluster, which keep those of others away.
 //!
-//! In a handshake they follow the protocol, so version 0.2.0 refuses them. A member with data then
-//! repeats its hello without them, because a cluster gets its names one member at a time.
+//! In a handshake they follow the protocol. A member without names passes, because a cluster gets
+//! its names one member at a time.
 
 use std::fmt;
 

@@ -93,12 +93,14 @@ impl RecoveredNode {
                 let failed = |error: SnapshotError| NodeError::Snapshot(error.to_string());
                 (id, configuration.map_err(failed)?, state)
             }
-            None => (LogId::ZERO, None, A::initial(factory).map_err(NodeError::Snapshot)?),
+            None => {
+                let state = A::initial(factory).map_err(NodeError::Snapshot)?;
+                (LogId::ZERO, initial_configuration(settings), state)
+            }
         };
 
         let mut entries = std::mem::take(&mut opened.recovered.entries);
         entries.retain(|entry| entry.id.index > begin.index);
-        let configuration = configuration.unwrap_or_else(|| initial_configuration(settings));
         let promise = opened.recovered.promise;
         let mut acceptances = std::mem::take(&mut opened.recovered.acceptances);
         acceptances.compact_to(begin.index);

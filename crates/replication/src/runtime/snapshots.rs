@@ -54,7 +54,6 @@ type Restore = Box<dyn FnOnce(&SnapshotStore<RealDisk>, LogId) -> Result<AnyStat
 pub(crate) fn start(
     store: SnapshotStore<RealDisk>,
     newest: Option<LogId>,
-    initial_configuration: Configuration,
     stopping: Arc<AtomicBool>,
     events: mpsc::UnboundedSender<Event>,
 ) -> io::Result<(Sender<SnapshotJob>, thread::JoinHandle<()>)> {
@@ -64,7 +63,6 @@ pub(crate) fn start(
         let mut snapshots = SnapshotWorker {
             store,
             newest,
-            initial_configuration,
             last_download: None,
             sent_whole: None,
             last_damage: None,
@@ -88,8 +86,6 @@ pub(crate) fn start(
 struct SnapshotWorker {
     store: SnapshotStore<RealDisk>,
     newest: Option<LogId>,
-    /// The configuration for old snapshots that contain none. They predate membership changes.
-    initial_configuration: Configuration,
     /// The snapshot that a peer last read from, and the time of that read.
     last_download: Option<(LogId, Instant)>,
     /// The snapshot whose last chunk was read most recently.
@@ -219,11 +215,7 @@ impl SnapshotWorker {
             ReceiveOutcome::Accepted { .. } => ChunkOutcome::Partial,
             ReceiveOutcome::OutOfOrder { .. } => ChunkOutcome::Rejected,
             ReceiveOutcome::Complete => {
-                let configuration = self.store.configuration(id)?;
-                let initial_configuration = || Configuration::clone(&self.initial_configuration);
-                ChunkOutcome::Complete {
-                    configuration: configuration.unwrap_or_else(initial_configuration).into(),
-                }
+                ChunkOutcome::Complete { configuration: self.store.configuration(id)?.into() }
             }
         })
     }
@@ -276,7 +268,6 @@ mod tests {
         let disk = RealDisk::open(folder.path()).expect("the folder is unlocked");
         let store =
             Store::open(disk, identity, Options::default(), 1).expect("it is new").snapshots;
-        let initial_configuration = Configuration::of([node]);
         let newest = None;
         let last_download = None;
         let stopping = Arc::default();
@@ -285,7 +276,6 @@ mod tests {
             last_damage: None,
             store,
             newest,
-            initial_configuration,
             last_download,
             stopping,
         };
@@ -293,7 +283,7 @@ mod tests {
         for index in 1..=6 {
             let writer = snapshots
                 .store
-                .write(id(index), &snapshots.initial_configuration)
+                .write(id(index), &Configuration::of([node]))
                 .expect("there is room");
             writer.finish().expect("there is room");
             snapshots.record_newest_and_prune(id(index));

@@ -3,8 +3,6 @@
 use std::io;
 use std::sync::Arc;
 
-use althing_core::NodeId;
-
 use crate::runtime::NodeError;
 use crate::runtime::listener_set::Socket;
 use crate::runtime::peers::{
@@ -23,15 +21,6 @@ pub async fn ask_peers(
     }
     let sockets = sockets.iter().map(Socket::try_clone).collect::<io::Result<_>>()?;
     run_bootstrap_check(settings, transport, sockets).await
-}
-
-/// Returns whether the cluster would accept this node as another member than `earlier`.
-pub async fn is_awaited(
-    settings: &Settings,
-    transport: &Transport,
-    earlier: Option<NodeId>,
-) -> bool {
-    joiner(settings, transport).can_join_anew(earlier).await
 }
 
 /// Checks with the other initial members that this node may bootstrap the cluster.

@@ -135,7 +135,7 @@ fn latest_configuration(folder: &Path) -> Option<Configuration> {
         Payload::Configuration(configuration) => Some((**configuration).clone()),
         _ => None,
     });
-    logged.or_else(|| opened.snapshots.configuration(opened.snapshot?).ok()?)
+    logged.or_else(|| opened.snapshots.configuration(opened.snapshot?).ok())
 }
 
 /// Returns whether a recovery has written `folder`, also one that found no data to replace.

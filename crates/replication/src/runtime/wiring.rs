@@ -20,7 +20,7 @@ use crate::runtime::driver::{Driver, DriverConfig, Event, Inboxes, Requests, Sna
 use crate::runtime::handle::{Handle, Shared};
 use crate::runtime::listener_set::{ListenerSet, Socket};
 use crate::runtime::peers::{InboundEvent, NodeIdentity, PeerContext, Peers, Transport};
-use crate::runtime::recovery::{RecoveredNode, initial_configuration};
+use crate::runtime::recovery::RecoveredNode;
 use crate::runtime::rivalry::RivalWatch;
 use crate::runtime::settings::Settings;
 use crate::runtime::{NodeError, log_thread, random, snapshots};
@@ -74,7 +74,6 @@ impl<A: Application> Runtime<A> {
 
         let stopping = Arc::new(AtomicBool::new(false));
         let newest = opened.snapshot;
-        let initial = initial_configuration(&settings);
         let applied = replica_state.begin;
         let replica = new_replica::<P>(shared.node, &settings, replica_state, clock);
         let replica = replica.committed_through(committed);
@@ -95,7 +94,7 @@ impl<A: Application> Runtime<A> {
         };
         let peers = Peers::start(context, ListenerSet::new(sockets)?, deliver);
         let (jobs, snapshot_thread) =
-            snapshots::start(opened.snapshots, newest, initial, Arc::clone(&stopping), report)?;
+            snapshots::start(opened.snapshots, newest, Arc::clone(&stopping), report)?;
 
         let driver = Driver::new(DriverConfig {
             replica,

@@ -4,6 +4,7 @@ mod calls;
 mod identity;
 mod mistakes;
 mod processes;
+mod released;
 mod time;
 
 use std::time::{Duration, Instant};

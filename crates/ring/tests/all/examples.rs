@@ -5,8 +5,8 @@ use std::path::Path;
 
 const KINDS: [&str; 7] = ["fn", "struct", "enum", "trait", "type", "const", "async"];
 
-/// Returns the 1-based line numbers of public items without an example. Skips deprecated aliases
-/// and stops at the test module.
+/// Returns the 1-based line numbers of public items without an example. Stops
+/// at the test module.
 fn without_example(source: &str) -> Vec<usize> {
     let mut above: Vec<&str> = Vec::new();
     let mut found = Vec::new();
@@ -22,8 +22,7 @@ fn without_example(source: &str) -> Vec<usize> {
         if kind.is_some_and(|kind| KINDS.contains(&kind)) {
             // Every other fence opens a block. A block that names a language is not a doctest.
             let mut fences = above.iter().filter(|line| line.starts_with("/// ```")).step_by(2);
-            let is_deprecated = above.iter().any(|line| line.starts_with("#[deprecated"));
-            if !is_deprecated && !fences.any(|fence| *fence == "/// ```") {
+            if !fences.any(|fence| *fence == "/// ```") {
                 found.push(number);
             }
         }

@@ -2,7 +2,6 @@
 
 mod algorithms;
 mod circle;
-mod compatibility;
 mod examples;
 mod formats;
 mod hostile;

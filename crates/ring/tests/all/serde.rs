@@ -22,7 +22,7 @@ fn json_format_is_stable() {
     let check = althing_ring::RapidHash.hash_bytes(b"althing-ring");
     let expected = format!(
         concat!(
-            r#"{{"settings":{{"points_per_weight":160,"point_bits":"SixtyFour"}},"#,
+            r#"{{"settings":{{"points_per_weight":160,"point_bits":"FortyFour"}},"#,
             r#""hash_check":{},"nodes":[{{"id":"a","weight":1}}]}}"#
         ),
         check

@@ -120,19 +120,7 @@ pub(super) fn find_path(
     root: &Path,
     mut is_wanted: impl FnMut(&Path, &Metadata) -> bool,
 ) -> io::Result<Option<PathBuf>> {
-    let mut unread = vec![root.to_owned()];
-    while let Some(path) = unread.pop() {
-        let found = path.symlink_metadata()?;
-        if is_wanted(&path, &found) {
-            return Ok(Some(path));
-        }
-        if found.is_dir() {
-            for child in path.read_dir()? {
-                unread.push(child?.path());
-            }
-        }
-    }
-    Ok(None)
+    althing_os::files::find_path(root, |path, found| Ok(is_wanted(path, found)))
 }
 
 /// Returns whether another user has put `path` into a folder that is open to all, such as `/tmp`.

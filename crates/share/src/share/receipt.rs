@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs::{self};
+use std::io::{self};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use althing_core::codec::{DecodeError, Reader, Writer};
@@ -46,16 +45,7 @@ impl Receipt {
     pub(super) fn write(&self, target: &Path) -> io::Result<()> {
         let mut bytes = vec![FORMAT_VERSION];
         self.encode(&mut Writer(&mut bytes));
-
-        let path = receipt_path(target);
-        let partial = path.with_extension(format!("new-{:08x}", rand::random::<u32>()));
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&partial)?;
-
-        let written = file.write_all(&bytes).and_then(|()| file.sync_all());
-        drop(file);
-        written
-            .and_then(|()| fs::rename(&partial, path))
-            .inspect_err(|_| _ = fs::remove_file(&partial))
+        althing_os::files::replace(&receipt_path(target), &bytes, 0o600)
     }
 
     fn encode(&self, writer: &mut Writer<'_>) {

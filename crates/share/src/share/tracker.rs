@@ -1,6 +1,5 @@
 //! What the engine holds for a share: its record, its former digests, and a group for each content.
 
-use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
 
 use althing_client::kv::{Entry, Write};
@@ -233,20 +232,16 @@ pub(super) fn split_words<const N: usize>(bytes: &[u8]) -> Option<[&str; N]> {
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    hex::encode(bytes)
 }
 
 pub(super) fn parse_digest(text: &str) -> Result<Digest, Error> {
-    from_hex(text).filter(|digest| hex(digest).eq_ignore_ascii_case(text)).ok_or_else(|| {
+    from_hex(text).ok_or_else(|| {
         Error::new(ErrorKind::Input, format!("{text:?} is no digest"))
             .with_hint("write the 64 hexadecimal digits that `althing share -o json` prints")
     })
 }
 
 pub(super) fn from_hex(text: &str) -> Option<[u8; 32]> {
-    let byte = |pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
-    text.as_bytes().chunks(2).map(byte).collect::<Option<Vec<_>>>()?.try_into().ok()
+    hex::FromHex::from_hex(text).ok()
 }

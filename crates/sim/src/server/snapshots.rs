@@ -104,9 +104,7 @@ impl<R: Replica> Server<R> {
                     ReceiveOutcome::OutOfOrder { .. } => ChunkOutcome::Rejected,
                     ReceiveOutcome::Complete => {
                         let configuration = self.snapshots.configuration(id).map_err(fatal)?;
-                        let configuration =
-                            configuration.expect("every snapshot has a configuration").into();
-                        ChunkOutcome::Complete { configuration }
+                        ChunkOutcome::Complete { configuration: configuration.into() }
                     }
                 };
                 JobResult::Stored { id, stored }

@@ -60,11 +60,8 @@ enum Demand {
 }
 
 impl Introduction {
-    /// Stands in for a peer whose version has no identities.
-    pub const fn of_older_version(has_log: bool) -> Self {
-        let claim = if has_log { Claim::OlderLog } else { Claim::Nothing };
-        Self { claim, demand: Demand::Nothing }
-    }
+    /// That of a node without data.
+    pub const NEW: Self = Self { claim: Claim::Nothing, demand: Demand::Nothing };
 
     /// Returns the relation between the two senders. Their order does not matter.
     pub fn relation(self, other: Self) -> Relation {

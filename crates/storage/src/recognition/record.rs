@@ -24,7 +24,8 @@ pub struct IdentityRecord {
 impl IdentityRecord {
     /// Creates the record of a folder that has none. Save it before the first log entry.
     pub const fn new(has_log: bool) -> Self {
-        Self { own: Introduction::of_older_version(has_log).claim, peers: BTreeMap::new() }
+        let own = if has_log { Claim::OlderLog } else { Claim::Nothing };
+        Self { own, peers: BTreeMap::new() }
     }
 
     /// Returns the committed identity.

@@ -255,50 +255,6 @@ fn a_folder_with_a_log_and_no_identity_is_refused() {
 }
 
 #[test]
-fn a_version_1_folder_is_read_and_upgraded() {
-    let (disk, expected) = multi_segment_log();
-    let first = |bytes: &mut Vec<u8>, version: usize, body: std::ops::Range<usize>, sum: usize| {
-        assert!(bytes[version] >= 3, "the version is at another offset");
-        bytes[version] = 1;
-        let checksum = crc32c::crc32c(&bytes[body]);
-        bytes[sum..sum + 4].copy_from_slice(&checksum.to_le_bytes());
-    };
-    let mut bytes = disk.bytes("identity");
-    let body = bytes.len() - 4;
-    first(&mut bytes, 8, 0..body, body);
-    disk.put("identity", bytes);
-    for name in Disk::list(&disk).expect("the power is on") {
-        if name.starts_with("log-") {
-            let mut bytes = disk.bytes(&name);
-            first(&mut bytes, 32, 4..4096, 0);
-            disk.put(&name, bytes);
-        }
-    }
-    let opened = open(&disk, 2).expect("it is read");
-    assert_eq!(Model::of(&opened.recovered), expected);
-    assert_eq!(disk.bytes("identity")[8], 4, "older programs must refuse it from now on");
-
-    // A version 1 header: magic, version, log id, checksum.
-    let mut header = b"ALTHSNAP".to_vec();
-    let mut writer = althing_core::codec::Writer(&mut header);
-    writer.u32(1);
-    writer.log_id(id(5, 1));
-    let checksum = crc32c::crc32c(&header);
-    header.extend_from_slice(&checksum.to_le_bytes());
-    let seed = crc32c::crc32c(&header);
-    let mut sums = vec![0; 16];
-    let checksum = crc32c::crc32c_append(crc32c::crc32c_append(seed, &[0; 8]), &sums);
-    let mut file = header;
-    file.extend_from_slice(&[0; 4]);
-    file.extend_from_slice(&checksum.to_le_bytes());
-    file.append(&mut sums);
-    disk.put("snapshot-0000000000000005-0000000000000001-0000000000000001", file);
-    let mut reader = opened.snapshots.read(id(5, 1)).expect("it is read");
-    assert_eq!(reader.next_block(), Ok(None));
-    assert_eq!(opened.snapshots.configuration(id(5, 1)), Ok(None));
-}
-
-#[test]
 fn a_log_that_begins_after_a_missing_snapshot_is_damage() {
     let (disk, _) = multi_segment_log();
     let mut opened = open(&disk, 2).expect("nothing is damaged");

@@ -37,7 +37,7 @@ fn snapshots_round_trip() {
         let restarted = open(&disk.restart(Survival::Nothing), 2).expect("nothing is damaged");
         assert_eq!(restarted.snapshot, Some(id));
         assert_eq!(read(&restarted.snapshots, id), Ok(content(size)));
-        assert_eq!(restarted.snapshots.configuration(id), Ok(Some(members())));
+        assert_eq!(restarted.snapshots.configuration(id), Ok(members()));
     }
     store.remove_between(id(2, 1), id(5, 1)).expect("nothing fails");
     let is_there = |index: &u64| read(&store, id(*index, 1)).is_ok();

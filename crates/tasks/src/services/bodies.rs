@@ -1,16 +1,12 @@
 //! Keeps the large bodies of an open saga under a key of their own, so that no step rewrites them.
 //!
 //! The first write of a turn copies them, and the next leaves them out. The archive has them again.
-//!
-//! An earlier version can still read and cancel such a saga. It must not send the placeholder of a
-//! body, so the addresses of that step get a scheme which it cannot call.
 
 use std::collections::BTreeMap;
 
 use althing_engine_api::Error;
 use serde_json::value::RawValue;
 
-use super::Operation;
 use super::branch::Branch;
 use super::record::{Record, undecodable_error};
 
@@ -21,7 +17,6 @@ const LARGE_BODY_BYTES_MIN: usize = 256;
 /// Fewer bytes of large bodies cost less to rewrite than a further key does.
 const APART_BYTES_MIN: usize = 32 << 10;
 const PLACEHOLDER: &str = r#"{"althing-stored-apart":true}"#;
-const GUARD_SCHEME: &str = "needs-althing-0.3:";
 
 impl Branch {
     pub(super) fn lacks_body(&self) -> bool {
@@ -30,14 +25,6 @@ impl Branch {
 
     fn has_large_body(&self) -> bool {
         self.body.get().len() >= LARGE_BODY_BYTES_MIN
-    }
-
-    fn change_addresses(&mut self, change: fn(&str) -> String) {
-        for operation in [Operation::Do, Operation::Undo] {
-            if let Some(address) = self.address(operation) {
-                self.set_address(operation, change(address));
-            }
-        }
     }
 }
 
@@ -61,7 +48,6 @@ impl Record {
         let mut rest = self.clone();
         for step in rest.steps.iter_mut().filter(|step| step.has_large_body()) {
             step.body = RawValue::from_string(PLACEHOLDER.to_owned()).expect("it is JSON");
-            step.change_addresses(|address| format!("{GUARD_SCHEME}{address}"));
         }
         rest.encode()
     }
@@ -75,7 +61,6 @@ impl Record {
         for (number, step) in
             self.steps.iter_mut().enumerate().filter(|(_, step)| step.lacks_body())
         {
-            step.change_addresses(|address| address.trim_start_matches(GUARD_SCHEME).to_owned());
             match bodies.remove(&number) {
                 Some(body) => step.body = body,
                 None if self.ended.is_some() => {}

@@ -18,7 +18,7 @@ const TASK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The first and the longest pause between two attempts, in seconds.
 const DEFAULT_BACKOFF_SECONDS: (f64, f64) = (0.2, 60.0);
 
-/// Earlier versions refuse a branch with a field that they lack, so they never run it wrongly.
+/// A branch with an unknown field is refused, so that it never runs wrongly.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, expecting = "an object")]
 pub(super) struct Branch {
@@ -89,11 +89,6 @@ impl Branch {
 
     pub(super) fn has_url(&self) -> bool {
         self.addresses().any(|(_, address)| is_url(address))
-    }
-
-    /// Returns whether it has a field that makes an earlier version pass over its record.
-    pub(super) const fn needs_current_coordinator(&self) -> bool {
-        !self.refusals.is_empty() || self.callback_seconds.is_some() || self.name.is_some()
     }
 
     pub(super) fn timeout(&self, operation: Operation) -> Duration {

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use super::branch::Branch;
 use super::keeper::Keeper;
 use super::machines::Call;
-use super::peers::{Generation, Payload};
+use super::peers::Payload;
 use super::post::BatchSender;
 use super::record::Record;
 use super::store::{OPEN_PREFIX, Store, StoredRecord};
@@ -58,18 +58,6 @@ pub(super) struct CoordinatorState {
     pub(super) retry_now: Notify,
     pub(super) keeper: Keeper,
     pub(super) payload: Mutex<Payload>,
-    /// That of the oldest coordinator, as a running one has last seen it.
-    pub(super) peers: Mutex<Generation>,
-}
-
-impl CoordinatorState {
-    pub(super) fn oldest_peer(&self) -> Generation {
-        *self.peers.lock()
-    }
-
-    pub(super) fn may_archive(&self, record: &Record) -> bool {
-        !record.stays && self.oldest_peer() > Generation::WithoutArchive
-    }
 }
 
 impl Coordinator {
@@ -91,7 +79,6 @@ impl Coordinator {
             retry_now: Notify::new(),
             keeper: Keeper::default(),
             payload: Mutex::default(),
-            peers: Mutex::default(),
         }))
     }
 
@@ -138,21 +125,6 @@ impl Coordinator {
         timeout: Option<Duration>,
     ) -> Result<(), Error> {
         self.start(id, timeout.into_iter().fold(saga.into(), Plan::undo_after)).await
-    }
-
-    /// Submits a [`Plan`] given as JSON. Numbers in its bodies reach the services unchanged,
-    /// whereas a [`serde_json::Value`] rounds them to 64 bits.
-    ///
-    /// # Errors
-    /// As [`Coordinator::submit`], and [`ErrorKind::Input`] for invalid JSON or no steps.
-    #[compile_once]
-    pub async fn submit_json(
-        &self,
-        id: &str,
-        json: &str,
-        timeout: Option<Duration>,
-    ) -> Result<(), Error> {
-        self.start(id, timeout.into_iter().fold(Plan::from_json(json)?, Plan::undo_after)).await
     }
 
     /// Cancels all reservations, or undoes the steps of a saga.
@@ -311,14 +283,6 @@ impl Coordinator {
     pub(super) async fn check_support(&self, branches: &[Branch]) -> Result<(), Error> {
         if branches.iter().any(Branch::has_task) {
             self.0.client.queues().await?;
-        }
-
-        let is_newer = branches.iter().any(Branch::needs_current_coordinator);
-        // A login can have rights only for keys.
-        if is_newer && self.oldest_peer().await.is_ok_and(|peer| peer < Generation::Current) {
-            let message =
-                "a coordinator before 0.3.0 runs, which knows no refusals, callbacks or names";
-            return Err(Error::new(ErrorKind::Unsupported, message).with_hint("upgrade it first"));
         }
         Ok(())
     }

@@ -15,7 +15,6 @@ use tokio::task::JoinSet;
 
 use super::coordinator::CoordinatorState;
 use super::http::HttpCaller;
-use super::peers::Generation;
 use super::store::StoredRecord;
 use super::turn::{self, Rest};
 
@@ -35,9 +34,6 @@ struct KeptTurn {
 impl CoordinatorState {
     /// Returns `None` unless this coordinator runs, and has slots to spare.
     pub(super) fn find_place(&self) -> Option<Place> {
-        if self.oldest_peer() < Generation::Current {
-            return None;
-        }
         let (slots, sender) = self.keeper.0.lock().clone()?;
         Some(Place(slots.try_acquire_spare()?, sender))
     }

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use althing_engine_api::Error;
 use althing_engine_api::engine::Page;
 use althing_macros::compile_once;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use futures_util::{Stream, TryStreamExt as _, stream};
 
-use super::record::is_undecodable;
+use super::record::is_damaged;
 use super::store::{ARCHIVE_PREFIX, OPEN_PREFIX};
 use super::{Coordinator, Status};
 
@@ -36,27 +36,6 @@ impl Coordinator {
             .try_filter(|status| std::future::ready(!status.is_finished()))
     }
 
-    /// Returns one page of IDs. Each has a revision, which changes whenever its status does.
-    ///
-    /// # Errors
-    /// The engine is unreachable.
-    #[compile_once]
-    pub async fn list_ids(&self, page: &Page) -> Result<Vec<(String, u64)>, Error> {
-        let mut ids = Vec::new();
-        let mut next = Some(page.clone());
-        while let Some(current) = next.take_if(|_| ids.len() < page.limit()) {
-            let listed;
-            (listed, next) = self.id_page_under(&[OPEN_PREFIX, ARCHIVE_PREFIX], current).await?;
-            let found = try_join_all(listed.iter().map(|(id, _)| self.exists(id))).await?;
-            ids.extend(
-                listed.into_iter().zip(found).filter_map(|(id, exists)| exists.then_some(id)),
-            );
-        }
-
-        ids.truncate(page.limit());
-        Ok(ids)
-    }
-
     /// Returns one page of IDs, among which are forgotten ones, and the next page.
     pub(super) async fn id_page_under(
         &self,
@@ -75,13 +54,6 @@ impl Coordinator {
         Ok((listed, next))
     }
 
-    async fn exists(&self, id: &str) -> Result<bool, Error> {
-        match self.0.store.load(id).await {
-            Err(error) if is_undecodable(&error) => Ok(true),
-            found => found.map(|stored| stored.is_some()),
-        }
-    }
-
     fn scan_under(
         &self,
         roots: &'static [&'static str],
@@ -92,7 +64,7 @@ impl Coordinator {
 
             let (listed, next) = this.id_page_under(roots, page).await?;
             let mut found = join_all(listed.iter().map(|(id, _)| this.status(id))).await;
-            found.retain(|status| !status.as_ref().is_err_and(is_undecodable));
+            found.retain(|status| !status.as_ref().is_err_and(is_damaged));
             let found = Vec::from_iter(found.into_iter().filter_map(Result::transpose));
             Ok(Some((stream::iter(found), (this, next))))
         };

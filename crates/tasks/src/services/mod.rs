@@ -17,6 +17,7 @@ mod keeper;
 mod listing;
 mod machines;
 mod metrics;
+mod migration;
 mod parking;
 mod peers;
 mod pivot;
@@ -64,10 +65,6 @@ pub use targets::Targets;
 pub const STARTS_QUEUE: &str = "althing.saga-starts";
 /// The queue through which the coordinators share their work.
 pub const TURNS_QUEUE: &str = crate::tasks::step::TURNS_QUEUE;
-
-/// Former name of [`FailingCall`].
-#[deprecated(since = "0.2.0", note = "use `FailingCall`")]
-pub type Trouble = FailingCall;
 
 /// Validates an ID, which is used in HTTP headers and in rows of the services' databases.
 fn check_id(id: &str) -> Result<(), Error> {

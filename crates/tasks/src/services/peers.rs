@@ -8,20 +8,6 @@ use serde::{Deserialize, Serialize};
 use super::Coordinator;
 use super::store::OPEN_PREFIX;
 
-/// The whole payload of 53f0baca. Beside any other, it leaves the archive to its peers.
-const ARCHIVING_PAYLOAD: &[u8] = b"archives";
-
-/// What a coordinator knows, with the oldest first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Generation {
-    /// It would run an archived saga again, and drops the record of a repair.
-    WithoutArchive,
-    /// It would send a second turn beside a kept one, and reads no bodies that are stored apart.
-    WithArchive,
-    #[default]
-    Current,
-}
-
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Payload {
@@ -49,16 +35,5 @@ impl Coordinator {
         let peers = self.0.client.list_members(Kind::Election, OPEN_PREFIX).await?;
         let open_api = |payload| serde_json::from_slice::<Payload>(payload).ok()?.open_api;
         Ok(peers.iter().filter_map(|peer| open_api(&peer.payload)).collect())
-    }
-
-    /// Returns the generation of the oldest coordinator that runs.
-    pub(super) async fn oldest_peer(&self) -> Result<Generation, Error> {
-        let peers = self.0.client.list_members(Kind::Election, OPEN_PREFIX).await?;
-        let generations = peers.iter().map(|peer| match &peer.payload[..] {
-            [] => Generation::WithoutArchive,
-            ARCHIVING_PAYLOAD => Generation::WithArchive,
-            _ => Generation::Current,
-        });
-        Ok(generations.min().unwrap_or_default())
     }
 }

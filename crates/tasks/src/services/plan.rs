@@ -147,7 +147,6 @@ impl Plan {
         let time_limit = self.time_limit.or_else(|| timeout_seconds.map(Duration::from_secs));
         let mut record = Record { steps, trace, ..Record::new(Kind::Saga, time_limit) };
         if record.has_large_bodies() {
-            record.may_part = true;
             record.submitted = Some(record.fingerprint());
         }
         Ok(record)

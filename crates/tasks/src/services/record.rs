@@ -5,6 +5,7 @@ use std::hash::Hasher as _;
 use std::ops::Not;
 use std::time::{Duration, UNIX_EPOCH};
 
+use althing_engine_api::support::format::Format;
 use althing_engine_api::{Error, ErrorKind, clock};
 use althing_work::queue::Message;
 use serde::de::Error as _;
@@ -16,17 +17,15 @@ use super::branch::Branch;
 use super::headers::Headers;
 use super::machines::{self, Call, StateMachine};
 use super::pivot::PivotRequests;
-use super::{FailingCall, Intervention, Operation, body};
+use super::{FailingCall, Intervention, Operation, body, migration};
 use crate::tasks::step::new_turn_id;
 
+pub(super) const FORMAT: Format = Format { subject: "the transaction", number: 2 };
 /// Maximum stored size of a transaction, in bytes, on creation or a new reservation. Every engine
 /// accepts at least twice this size, which leaves room for the answers.
 const RECORD_BYTES_MAX: usize = 512 << 10;
 
 /// One struct has the fields of both kinds, because serde keeps no JSON text in a tagged enum.
-///
-/// 595b72c4 reads the fields up to `trouble`, and 53f0baca those up to `ended`. Both drop the
-/// others when they write.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) kind: Kind,
@@ -47,20 +46,17 @@ pub(super) struct Record {
     /// whose clients call the services too and know only the ID.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) run: String,
-    /// In Unix seconds, as `deadline` and `ended` are.
+    /// In Unix seconds, as `ended` is.
     pub(super) began: u64,
+    /// In Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) deadline: Option<u64>,
+    pub(super) deadline_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) trouble: Vec<FailingCall>,
 
     /// The ID of the message whose holder makes the calls. Any other message is outdated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) turn: Option<String>,
-    /// Whether it stays out of the archive. An earlier version has written it, and would not find
-    /// it there.
-    #[serde(default, skip_serializing_if = "Not::not")]
-    pub(super) stays: bool,
     #[serde(default, skip_serializing_if = "Headers::is_empty")]
     pub(super) trace: Headers,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -85,13 +81,6 @@ pub(super) struct Record {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ended: Option<u64>,
 
-    /// The exact deadline. `deadline` is rounded up.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) deadline_ms: Option<u64>,
-    /// Whether its bodies may be [stored apart](super::bodies). The saga of an earlier version
-    /// stays one that that version can finish.
-    #[serde(default, skip_serializing_if = "Not::not")]
-    pub(super) may_part: bool,
     /// Whether a turn has copied the bodies before it wrote this.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(super) has_copied_bodies: bool,
@@ -119,33 +108,26 @@ impl Record {
         let now = unix_time();
         let end = time_limit.map(|limit| now.saturating_add(limit.max(Duration::from_secs(1))));
         let deadline_ms = end.map(|end| u64::try_from(end.as_millis()).unwrap_or(u64::MAX));
-        let deadline = deadline_ms.map(|millis| millis.div_ceil(1000));
         let began = now.as_secs();
 
         let run = match kind {
             Kind::Saga => format!("{:08x}", rand::random::<u32>()),
             Kind::Tcc => String::new(),
         };
-        Self {
-            kind,
-            run,
-            began,
-            deadline,
-            deadline_ms,
-            turn: Some(new_turn_id()),
-            ..Self::default()
-        }
+        Self { kind, run, began, deadline_ms, turn: Some(new_turn_id()), ..Self::default() }
     }
 
     pub(super) fn decode(id: &str, stored: &[u8]) -> Result<Self, Error> {
-        let decoded = serde_json::from_slice(stored).and_then(Self::validated);
-        let mut record = decoded.map_err(|error| undecodable_error(id, error))?;
-        record.stays |= record.turn.is_none();
-        Ok(record)
+        let format = FORMAT.check_json(id, stored).map_err(newer_error)?;
+        let mut decoded = serde_json::from_slice(stored).and_then(Self::validated);
+        if format == Format::FIRST {
+            decoded = decoded.and_then(|record| migration::from_format_1(record, stored));
+        }
+        decoded.map_err(|error| undecodable_error(id, error))
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("a record has a form in JSON")
+        FORMAT.mark(serde_json::to_vec(self).expect("a record has a form in JSON"))
     }
 
     pub(super) fn encode_checked(&self) -> Result<Vec<u8>, Error> {
@@ -302,9 +284,7 @@ impl Record {
     }
 
     fn exact_deadline(&self) -> Option<Duration> {
-        self.deadline_ms
-            .map(Duration::from_millis)
-            .or_else(|| self.deadline.map(Duration::from_secs))
+        self.deadline_ms.map(Duration::from_millis)
     }
 
     /// Returns the pivot, if it may have started. It waits for all earlier steps.
@@ -371,8 +351,28 @@ pub(super) fn undecodable_error(id: &str, cause: serde_json::Error) -> Error {
     Error::new(ErrorKind::Server, message).with_source(cause)
 }
 
-/// Returns whether `error` is that of a record which cannot be decoded.
+/// The cause of the refusal of a newer format.
+#[derive(Debug)]
+struct Unread;
+
+impl std::fmt::Display for Unread {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a later version has stored it")
+    }
+}
+
+impl std::error::Error for Unread {}
+
+fn newer_error(refusal: Error) -> Error {
+    refusal.with_source(Unread)
+}
+
+/// Returns whether `error` is that of a record which is damaged or newer, and is left alone.
 pub(super) fn is_undecodable(error: &Error) -> bool {
+    is_damaged(error) || std::error::Error::source(error).is_some_and(|it| it.is::<Unread>())
+}
+
+pub(super) fn is_damaged(error: &Error) -> bool {
     std::error::Error::source(error).is_some_and(|source| source.is::<serde_json::Error>())
 }
 

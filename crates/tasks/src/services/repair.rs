@@ -13,7 +13,6 @@ use super::address::{Address, is_url, strip_address_prefix, without_secrets};
 use super::attempts::shorten_reason;
 use super::headers::Headers;
 use super::machines::Call;
-use super::peers::Generation;
 use super::record::{Record, is_undecodable, unix_time};
 use super::store::OPEN_PREFIX;
 use super::withdrawal::is_unanswered;
@@ -167,8 +166,6 @@ impl Coordinator {
     /// See [`Self::repair`].
     #[compile_once]
     pub async fn repair_and_report(&self, id: &str, repair: &Repair) -> Result<Repaired, Error> {
-        self.check_peers_keep(repair).await?;
-
         while let Some(mut stored) = self.0.store.load(id).await? {
             let before = stored.record.clone();
             repair.apply_to_one(&mut stored.record)?;
@@ -210,7 +207,6 @@ impl Coordinator {
             _ => repair.apply(record),
         };
 
-        self.check_peers_keep(repair).await?;
         let mut count = 0;
         let mut page = Page::new("", Page::LIMIT_MAX);
         loop {
@@ -234,20 +230,6 @@ impl Coordinator {
             }
         }
         unanswered
-    }
-
-    async fn check_peers_keep(&self, repair: &Repair) -> Result<(), Error> {
-        // A login can have rights only for keys.
-        let is_lost =
-            async || self.oldest_peer().await.is_ok_and(|peer| peer == Generation::WithoutArchive);
-        if repair.answered_call().is_some() && is_lost().await {
-            return Err(Error::new(
-                ErrorKind::Unsafe,
-                "a coordinator of the first 0.2.0 runs, which would forget the repair",
-            )
-            .with_hint("stop or upgrade it first"));
-        }
-        Ok(())
     }
 }
 

@@ -26,8 +26,6 @@ pub(super) const LEASE: Duration = Duration::from_secs(10);
 /// Only crashes count as attempts at a message, and none may end a transaction.
 const MESSAGE_ATTEMPTS: u32 = 1_000_000;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// How often a coordinator checks whether one of an older version runs.
-const VERSION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Coordinator {
     /// The default number of transactions on which one coordinator works at a time.
@@ -67,20 +65,14 @@ struct CoordinatorRunner<'a> {
 
 impl CoordinatorRunner<'_> {
     async fn run(&self) -> Result<(), Error> {
-        let prepared = async {
-            self.detect_older_peers().await?;
-            self.try_create_turns_queue().await
-        };
-
         let has_queues = tokio::select! {
-            has_queues = prepared => has_queues?,
+            has_queues = self.try_create_turns_queue() => has_queues?,
             () = self.worker.slots().draining() => return Ok(()),
         };
 
         tokio::select! {
             result = self.run_with_queues(), if has_queues => result,
             result = self.run_without_queues(), if !has_queues => result,
-            never = self.keep_checking_versions() => match never {},
             never = self.handle_retry_requests() => match never {},
         }
     }
@@ -182,20 +174,6 @@ impl CoordinatorRunner<'_> {
     /// Sends the missing messages of open transactions, and deletes old finished ones.
     async fn sweep(&self, post: &BatchSender) -> Infallible {
         Sweep::new(&self.coordinator.0, post, self.retention).run().await
-    }
-
-    async fn keep_checking_versions(&self) -> Infallible {
-        loop {
-            sleep(VERSION_CHECK_INTERVAL).await;
-            // The consumers report an outage.
-            let _ = self.detect_older_peers().await;
-        }
-    }
-
-    async fn detect_older_peers(&self) -> Result<(), Error> {
-        let oldest = self.coordinator.oldest_peer().await?;
-        *self.coordinator.0.peers.lock() = oldest;
-        Ok(())
     }
 
     async fn handle_retry_requests(&self) -> Infallible {

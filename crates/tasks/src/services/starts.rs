@@ -38,8 +38,10 @@ struct StartMessage {
     id: String,
     saga: PlanJson,
     /// The time in the outbox counts too.
-    deadline: Option<u64>,
     deadline_ms: Option<u64>,
+    /// In seconds. Only a stored message without `deadline_ms` has it.
+    #[serde(skip_serializing)]
+    deadline: Option<u64>,
 }
 
 impl SentStarts {
@@ -49,9 +51,9 @@ impl SentStarts {
         let record = plan.clone().into_record()?;
         record.encode_checked()?;
 
-        let Record { deadline, deadline_ms, .. } = record;
+        let Record { deadline_ms, .. } = record;
         let start =
-            StartMessage { id: id.to_owned(), saga: plan.definition, deadline, deadline_ms };
+            StartMessage { id: id.to_owned(), saga: plan.definition, deadline_ms, deadline: None };
         let body = serde_json::to_vec(&start).map_err(invalid_json_error)?;
         let fingerprint = record.fingerprint();
 
@@ -87,7 +89,8 @@ impl Coordinator {
             let StartMessage { id, saga, deadline, deadline_ms } =
                 serde_json::from_slice(&message.body).map_err(invalid_json_error)?;
             let record = Plan::from(saga).with_trace_of(message).into_record()?;
-            let mut record = Record { deadline, deadline_ms, ..record };
+            let deadline_ms = deadline_ms.or_else(|| deadline.map(super::migration::milliseconds));
+            let mut record = Record { deadline_ms, ..record };
             if record.is_past_deadline() {
                 record.expire();
             }

@@ -235,12 +235,6 @@ impl Workflow {
         self.replay_state_machine().outcome()
     }
 
-    /// Former name of [`Self::outcome`].
-    #[deprecated(since = "0.2.0", note = "use `outcome`")]
-    pub fn ending(&self) -> Option<bool> {
-        self.outcome()
-    }
-
     fn replay_state_machine(&self) -> StateMachine {
         match self {
             Self::Saga { saga, answers, is_cancelled } => StateMachine::replay_saga(

@@ -106,7 +106,7 @@ impl Status {
             work,
             run: record.run.clone(),
             began: record.began,
-            deadline: record.deadline,
+            deadline: record.deadline_ms.map(|time| time.div_ceil(1000)),
             trouble: record.trouble.clone(),
             reason: record.reason.clone(),
             results: results

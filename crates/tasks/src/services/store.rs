@@ -16,7 +16,7 @@ use althing_engine_api::engine::{Condition, Engine, Entry, Page, Written, check_
 use futures_util::future::try_join_all;
 
 use super::bodies::BODIES_PREFIX;
-use super::record::{Record, unix_time};
+use super::record::{FORMAT, Record, unix_time};
 use crate::batcher::Batcher;
 
 /// The start of the keys of unfinished transactions, and the name of the coordinators' election.
@@ -163,7 +163,7 @@ impl Store {
     /// Stores large bodies [apart](super::bodies), if further writes of the record follow.
     pub(super) async fn set_bodies_apart(&self, id: &str, stored: &mut StoredRecord) {
         let record = &stored.record;
-        if stored.has_bodies_apart || !record.may_part || record.ended.is_some() {
+        if stored.has_bodies_apart || !record.has_large_bodies() || record.ended.is_some() {
             return;
         }
 
@@ -252,12 +252,13 @@ impl Store {
     async fn prune_record(&self, id: &str, limit: u64) -> Result<(), Error> {
         let Some(entry) = self.read(ARCHIVE_PREFIX, id).await? else { return Ok(()) };
         // A later transaction with this ID is in a later list.
+        FORMAT.check_json(id, &entry.value)?;
         let record = Record::decode(id, &entry.value).ok();
         if record.as_ref().is_some_and(|record| record.ended >= Some(limit)) {
             return Ok(());
         }
 
-        // An earlier version has archived it without them.
+        // A record of format 1 can be in the archive without them.
         if let Some(record) = record.filter(Record::lacks_bodies) {
             self.changes.submit(Write::delete(bodies_key(id, &record)), 0).await?;
         }

@@ -1,7 +1,7 @@
 //! The leader's chores: it finds transactions without a turn, counts them, and prunes old ones.
 //!
 //! A turn is lost with the coordinator that keeps it, in a crash between a record and its message,
-//! and when an operator takes or deletes that message. An earlier version writes none.
+//! and when an operator takes or deletes that message. A record of format 1 can have none.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -11,7 +11,7 @@ use althing_client::logging;
 use althing_engine_api::engine::Page;
 use althing_engine_api::support::planted::{Bug, planted};
 use althing_engine_api::{Error, clock};
-use althing_work::queue::{Feature, Message, Queue};
+use althing_work::queue::Queue;
 use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -148,10 +148,7 @@ impl<'a> Sweep<'a> {
         };
         let stored = match Box::pin(self.shared.store.load(id)).await {
             Err(error) if is_undecodable(&error) => {
-                logging::warn!(
-                    transaction = id,
-                    "the entry is no transaction that this version knows"
-                );
+                logging::warn!(transaction = id, %error, "the transaction is left as it is");
                 return Ok(finished(RECHECK_INTERVAL));
             }
             stored => stored?,
@@ -163,7 +160,9 @@ impl<'a> Sweep<'a> {
         let is_listed_state = is_unchanged && !stored.is_archived();
         let pause_max = if is_listed_state { RECHECK_INTERVAL } else { Duration::ZERO };
         if stored.record.is_finished() {
-            return Box::pin(self.put_away(id, &stored)).await.map(|()| finished(pause_max));
+            return Box::pin(self.shared.store.archive(id, &stored))
+                .await
+                .map(|_| finished(pause_max));
         }
 
         let failing = stored.record.trouble.len();
@@ -171,17 +170,6 @@ impl<'a> Sweep<'a> {
             if is_unchanged { clock::since(seen.unchanged_since) } else { Duration::ZERO };
         let pause = Box::pin(self.ensure_turn(id, stored, unchanged_for)).await?;
         Ok(LastSeen { next_look: now + pause.min(pause_max), is_finished: false, failing, ..seen })
-    }
-
-    async fn put_away(&self, id: &str, stored: &StoredRecord) -> Result<(), Error> {
-        let record = &stored.record;
-        let end = Duration::from_secs(record.ended.unwrap_or(record.began));
-        if stored.is_archived() || self.shared.may_archive(record) {
-            self.shared.store.archive(id, stored).await?;
-        } else if end.saturating_add(self.retention) < unix_time() {
-            self.shared.store.delete_open(id, stored).await?;
-        }
-        Ok(())
     }
 
     /// Gives an overdue transaction a new turn. Returns the time until the next look at it.
@@ -209,7 +197,7 @@ impl<'a> Sweep<'a> {
             if !until_overdue.is_zero() {
                 return Ok(until_overdue.min(until_deadline));
             }
-            if self.is_queued(id, turn).await? || planted(Bug::SweepSendsNoTurn) {
+            if self.is_queued(turn).await? || planted(Bug::SweepSendsNoTurn) {
                 return Ok(unchanged_for.min(LATE_TURN_INTERVAL).min(until_deadline));
             }
         }
@@ -222,13 +210,8 @@ impl<'a> Sweep<'a> {
         Ok(LEASE)
     }
 
-    async fn is_queued(&self, id: &str, turn: &str) -> Result<bool, Error> {
+    async fn is_queued(&self, turn: &str) -> Result<bool, Error> {
         let turns = Queue::new(&self.post.client, TURNS_QUEUE);
-        // The routines of an earlier release cannot look an ID up, but drop a second message.
-        if !turns.guarantees().await?.supports(Feature::Replace) {
-            return self.post.send(TURNS_QUEUE, Message::new(id).id(turn)).await.map(|_| true);
-        }
-
         let _one_by_one = self.lookups.acquire().await;
         turns.is_unfinished(turn).await
     }

@@ -23,7 +23,6 @@ use super::attempts::{AttemptEvent, Attempts};
 use super::coordinator::CoordinatorState;
 use super::http::HttpCaller;
 use super::machines::Call;
-use super::peers::Generation;
 use super::record::{Record, is_undecodable, unix_time};
 use super::request::Request;
 use super::store::StoredRecord;
@@ -103,10 +102,10 @@ pub(super) async fn conclude(
 ) -> Result<Option<Duration>, Error> {
     match rest? {
         Rest::For(pause) => Ok(Some(pause)),
-        Rest::Finished(stored) if shared.may_archive(&stored.record) => {
+        Rest::Finished(stored) => {
             Ok(shared.store.archive(id, &stored).await?.is_none().then_some(Duration::ZERO))
         }
-        Rest::Finished(_) | Rest::Replaced => Ok(None),
+        Rest::Replaced => Ok(None),
     }
 }
 
@@ -178,8 +177,7 @@ impl<'a> Turn<'a> {
             let pause = self.start_calls(&stored.record, &due, &mut calls);
             if calls.running.is_empty() {
                 let lacks_room = !due.is_empty() && due.iter().all(|call| calls.lacks_room(*call));
-                let may_park = lacks_room && self.shared.oldest_peer() == Generation::Current;
-                return if may_park { self.park(stored).await } else { Ok(Rest::For(pause)) };
+                return if lacks_room { self.park(stored).await } else { Ok(Rest::For(pause)) };
             }
 
             let ended = timeout(pause.min(RELOAD_INTERVAL), calls.next_events()).await;
@@ -257,9 +255,7 @@ impl<'a> Turn<'a> {
                 break;
             }
 
-            if self.shared.oldest_peer() == Generation::Current {
-                store.set_bodies_apart(self.id, stored).await;
-            }
+            store.set_bodies_apart(self.id, stored).await;
             if let Some(revision) = retry_transient_or_full(|| store.save(self.id, stored)).await? {
                 stored.set_revision(revision);
                 self.log_failing_call_changes(&stored.record, &trouble);

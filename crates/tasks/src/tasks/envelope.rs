@@ -1,21 +1,24 @@
 //! The body of a task's message, which Rust and Python share.
 //!
-//! A plain call is `{"task": NAME, "args": [], "kwargs": {}}`. Releases before 0.3.0 ignore any
-//! other part. So a task that they must not run has its name in `name`, and in `task` a text that
-//! none of their handlers has.
+//! A plain call is `{"task": NAME, "args": [], "kwargs": {}}`. That is format 1, which other
+//! languages send too. A task with a version, a record or a place in a flow states its format.
 
 use std::borrow::Cow;
 use std::time::Duration;
 
+use althing_engine_api::support::format::Format;
 use althing_engine_api::{Error, ErrorKind};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::flow::{FlowStart, Position};
 use super::record::{Time, new_token};
-use super::sequel;
 use super::value::{Value, types_of};
 
+pub(super) const FORMAT: Format = Format { subject: "the task", number: 2 };
+/// In format 1, it can follow the name of a task, which the field `name` then repeats.
+const NAME_SUFFIX: &str = " (needs Althing 0.3)";
 /// The version of a task that states none.
 pub(super) const FIRST_VERSION: u32 = 1;
 
@@ -23,10 +26,12 @@ pub(super) const FIRST_VERSION: u32 = 1;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Envelope<'a> {
+    #[serde(default, skip_serializing, rename = "format")]
+    _format: IgnoredAny,
     #[serde(borrow)]
     task: Cow<'a, str>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    name: Option<String>,
+    #[serde(default, skip_serializing, rename = "name")]
+    _name: IgnoredAny,
     /// The least version that its handler must have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     version: Option<u32>,
@@ -44,7 +49,7 @@ pub(super) struct Envelope<'a> {
     /// A flow that a transaction has submitted. Such a message has no handler.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) start: Option<Box<FlowStart>>,
-    /// What follows it, in the form of 0.2.0.
+    /// What follows it in a flow of format 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) sequel: Option<Box<RawValue>>,
 }
@@ -73,8 +78,6 @@ pub struct Extras {
     pub random_id: Option<String>,
     /// See [`Status::details`](super::Status::details).
     pub details: Option<Value>,
-    /// Whether Python's workers of 0.2.0 may run it. They store a result, but no record.
-    pub suits_older_python: bool,
 }
 
 impl Extras {
@@ -85,11 +88,6 @@ impl Extras {
 
         if let Some(keep) = self.keep {
             let token = self.random_id.unwrap_or_else(new_token);
-            if self.suits_older_python {
-                envelope.sequel = Some(sequel::keeping_result(&token, keep));
-            } else {
-                envelope.hide_from_older_workers();
-            }
             let ticket = Ticket { token, keep, sent: Time::now(), details: self.details };
             envelope.record = Some(ticket.into());
         }
@@ -101,8 +99,9 @@ impl<'a> Envelope<'a> {
     pub(super) fn new(name: &'a str, args: &'a Value, kwargs: &'a Value) -> Self {
         let parts = [("args", args), ("kwargs", kwargs)];
         Self {
+            _format: IgnoredAny,
             task: name.into(),
-            name: None,
+            _name: IgnoredAny,
             version: None,
             args: &args.json,
             kwargs: &kwargs.json,
@@ -122,15 +121,17 @@ impl<'a> Envelope<'a> {
     }
 
     pub(super) fn parse(body: &'a [u8]) -> serde_json::Result<Self> {
+        FORMAT.check_json("", body).map_err(serde::de::Error::custom)?;
         serde_json::from_slice(body)
     }
 
     pub(super) fn to_body(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("all parts have a form in JSON")
+        let json = serde_json::to_vec(self).expect("all parts have a form in JSON");
+        if self.is_followed() || self.version.is_some() { FORMAT.mark(json) } else { json }
     }
 
     pub(super) fn name(&self) -> &str {
-        self.name.as_deref().unwrap_or(&self.task)
+        name_in(&self.task)
     }
 
     pub(super) fn version(&self) -> u32 {
@@ -154,16 +155,13 @@ impl<'a> Envelope<'a> {
     pub(super) fn require_version(&mut self, version: u32) {
         if version > FIRST_VERSION {
             self.version = Some(version);
-            self.hide_from_older_workers();
         }
     }
+}
 
-    pub(super) fn hide_from_older_workers(&mut self) {
-        if self.name.is_none() {
-            self.name = Some(self.task.to_string());
-            self.task = format!("{} (needs Althing 0.3)", self.task).into();
-        }
-    }
+/// Returns the name of a task, from its field `task`.
+pub fn name_in(field: &str) -> &str {
+    field.strip_suffix(NAME_SUFFIX).unwrap_or(field)
 }
 
 /// Returns the body of a plain call whose first argument is `input`.

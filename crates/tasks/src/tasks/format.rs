@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, forward_to_deserialize_any};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::Task;
+use super::envelope::name_in;
 use super::exact::RequireExact;
 
 const TOO_MANY_ARGUMENTS_MESSAGE: &str = "too many arguments have no name";
@@ -20,8 +21,6 @@ const TOO_MANY_ARGUMENTS_MESSAGE: &str = "too many arguments have no name";
 pub(super) struct UndecodedTask<'a> {
     #[serde(borrow)]
     task: Cow<'a, str>,
-    /// Replaces `task`.
-    name: Option<String>,
     #[serde(borrow)]
     args: Vec<&'a RawValue>,
     #[serde(borrow)]
@@ -30,17 +29,17 @@ pub(super) struct UndecodedTask<'a> {
 
 impl UndecodedTask<'_> {
     pub(super) fn name(&self) -> &str {
-        self.name.as_deref().unwrap_or(&self.task)
+        name_in(&self.task)
     }
 }
 
 /// Returns the name of the task in a message's body, and its arguments as in `7, to="a"`.
 pub fn describe(body: &[u8]) -> Option<(String, String)> {
-    let UndecodedTask { task, name, args, kwargs } = serde_json::from_slice(body).ok()?;
+    let UndecodedTask { task, args, kwargs } = serde_json::from_slice(body).ok()?;
     let named = BTreeMap::<String, &RawValue>::deserialize(kwargs).ok()?;
     let named = named.iter().map(|(name, value)| format!("{name}={value}"));
     let arguments = Vec::from_iter(args.iter().map(ToString::to_string).chain(named));
-    Some((name.unwrap_or_else(|| task.into_owned()), arguments.join(", ")))
+    Some((name_in(&task).to_owned(), arguments.join(", ")))
 }
 
 pub(super) fn encode<T: Task>(task: &T) -> Result<String, Error> {

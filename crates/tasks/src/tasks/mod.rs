@@ -50,7 +50,7 @@ use self::tracking::{Tracker, send_submission};
 #[doc(hidden)]
 pub mod binding {
     pub use super::attempts::DeathHook;
-    pub use super::envelope::Extras;
+    pub use super::envelope::{Extras, name_in};
     pub use super::flow::{Parcel, PreparedFlow};
     pub use super::followed::{Followed, Start, Try};
     pub use super::registry::{FRAMEWORK_TASK, UNKNOWN_TASK_REASON};

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 use althing_client::Client;
 use althing_client::kv::{Kv, Write};
 use althing_engine_api::backoff::pause_after_conflicts;
+use althing_engine_api::support::format::Format;
 use althing_engine_api::{Error, ErrorKind, clock};
 use althing_work::queue::Message;
 use althing_work::work::Failure;
@@ -22,6 +23,7 @@ use super::value::Value;
 const OPEN_TASK_TIME: Duration = Duration::from_hours(30 * 24);
 /// The same for a flow, which a replay can continue much later.
 pub(super) const OPEN_FLOW_TIME: Duration = Duration::from_hours(366 * 24);
+const FORMAT: Format = Format { subject: "the record of a task or flow in the key", number: 1 };
 /// How long an ended flow is known at least, so that a repeated step sends nothing.
 const ENDED_FLOW_TIME: Duration = Duration::from_hours(24);
 /// Each conflict is the success of another writer.
@@ -137,6 +139,11 @@ impl AttemptError {
 }
 
 impl Record {
+    fn decode(entry: &althing_client::kv::Entry) -> Result<Self, Error> {
+        FORMAT.check_json(&entry.key, &entry.value)?;
+        from_json(&entry.value)
+    }
+
     pub(super) fn of_task(
         queue: &str,
         message: &Message,
@@ -203,12 +210,12 @@ impl Records {
     }
 
     pub(super) async fn read(&self, token: &str) -> Result<Option<Record>, Error> {
-        self.0.get(&key(token)).await?.map(|entry| from_json(&entry.value)).transpose()
+        self.0.get(&key(token)).await?.as_ref().map(Record::decode).transpose()
     }
 
     /// Stores a new record, unless a worker was faster.
     pub(super) async fn create(&self, token: &str, record: &Record) -> Result<(), Error> {
-        let write = Write::put(key(token), to_json(record)).ttl(record.ttl());
+        let write = Write::put(key(token), FORMAT.mark(to_json(record))).ttl(record.ttl());
         if self.0.write(write.if_absent()).await?.is_some() {
             self.link(token, record).await?;
         }
@@ -225,7 +232,7 @@ impl Records {
     ) -> Result<Record, Error> {
         for conflicts in 0..CONFLICTS_MAX {
             let entry = self.0.get(&key(token)).await?;
-            let stored = entry.as_ref().map(|entry| from_json(&entry.value)).transpose()?;
+            let stored = entry.as_ref().map(Record::decode).transpose()?;
             let mut record: Record = stored.unwrap_or_else(|| new.clone());
             let former_end = record.ended;
             if record.is_final() || !change(&mut record) {
@@ -236,7 +243,7 @@ impl Records {
             if entry.is_none() || record.ended != former_end {
                 self.link(token, &record).await?;
             }
-            let write = Write::put(key(token), to_json(&record)).ttl(record.ttl());
+            let write = Write::put(key(token), FORMAT.mark(to_json(&record))).ttl(record.ttl());
             let write = match entry {
                 Some(entry) => write.if_revision(entry.revision),
                 None => write.if_absent(),

@@ -13,7 +13,7 @@ use althing_work::work::{Attempt, Consuming, Failure};
 use futures_util::FutureExt as _;
 
 use super::attempts::{Admission, Attempts, DeathHook, Obstacle, Special, Work};
-use super::envelope::{Envelope, FIRST_VERSION};
+use super::envelope::{Envelope, FIRST_VERSION, FORMAT};
 use super::followed::Followed;
 use super::format::UndecodedTask;
 use super::step::TICKET_HEADER;
@@ -197,17 +197,18 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
 
     /// A newer worker may know a part of a task that this one does not.
     fn refuse_unreadable(&self, delivery: &mut Delivery, error: &serde_json::Error) -> Failure {
-        let Ok(call) = serde_json::from_slice::<UndecodedTask<'_>>(delivery.body()) else {
-            return Failure::reject("the message is no task");
+        let call = serde_json::from_slice::<UndecodedTask<'_>>(delivery.body());
+        let name = bounded_name(call.as_ref().map_or("", UndecodedTask::name));
+        let lack = match FORMAT.check_json(&name, delivery.body()) {
+            Ok(_) if call.is_err() => return Failure::reject("the message is no task"),
+            Err(refusal) => format!(": {}", refusal.message()),
+            Ok(_) => {
+                let error = error.to_string();
+                let part = error.split(", expected").next().unwrap_or_default();
+                format!(" with this part: {}", bounded_name(part))
+            }
         };
-        let name = bounded_name(call.name());
-        let error = error.to_string();
-        let part = error.split(", expected").next().unwrap_or_default();
-        self.postpone_unknown(
-            delivery,
-            name,
-            Some(format!(" with this part: {}", bounded_name(part))),
-        )
+        self.postpone_unknown(delivery, name, Some(lack))
     }
 
     /// During a deploy, a newer worker knows the task. `lack` says what this one misses of it.

@@ -1,8 +1,7 @@
-//! Finishes the flows of Python's release 0.2.0, and reads the results that it has stored.
+//! Finishes the flows of format 1, and reads the results of that format.
 //!
 //! Such a message has all later stages in its `sequel`. The members of a group each set their bit
-//! in one key, and whoever finds all bits set goes on. Older workers can run the other steps, so
-//! the keys, the IDs and the messages stay as those expect them.
+//! in one key, and whoever finds all bits set goes on.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +15,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::to_raw_value;
 
 use super::envelope::Envelope;
 use super::flow::{Parcel, send_parcels};
@@ -65,13 +64,6 @@ struct Options {
     headers: BTreeMap<String, String>,
     delay: f64,
     expires: Option<f64>,
-}
-
-/// Returns the sequel that makes an older worker store the result under this name.
-pub(super) fn keeping_result(name: &str, keep: Duration) -> Box<RawValue> {
-    let keep = Some(keep.as_secs_f64());
-    let sequel = Sequel { id: name.to_owned(), rest: Vec::new(), keep, group: None };
-    to_raw_value(&sequel).expect("a sequel has a form in JSON")
 }
 
 /// Returns what is stored under `TASK/ID`, or under a token.

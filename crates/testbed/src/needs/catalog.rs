@@ -73,10 +73,8 @@ pub const IN_A_SOAK: &[Need] = &[
     new("soak", "", Run),
     // For the benchmarks, whose scripts also use GNU time.
     new("aria2", "aria2c", System(&["aria2", "mktorrent", "time"])),
-    // The last release without large transactions, the last without cluster identities, the latest.
-    new("althing-e89c7d97", "althing", Release("e89c7d97")),
-    new("althing-595b72c4", "althing", Release("595b72c4")),
-    new("althing-53f0baca", "althing", Release("53f0baca")),
+    // The last release.
+    new("althing-2974415f", "althing", Release("2974415f")),
     new("althing-planted", "althing", PlantedCommand),
     new("etcd-3.6", "etcd", Go("v3.6.17", &ETCD_MODULES)),
     new("kafka-3.9", "kafka_2.13.jar", Maven(&KAFKA_3_9_ARTIFACTS)),

@@ -127,12 +127,6 @@ impl<C: Connection> Database<C> {
         &self.0.non_durable
     }
 
-    /// Former name of [`Self::non_durable_settings`].
-    #[deprecated(since = "0.2.0", note = "use `non_durable_settings`")]
-    pub fn forgetful_settings(&self) -> &[String] {
-        self.non_durable_settings()
-    }
-
     /// Lists all prepared transactions in the database, including those of other programs.
     ///
     /// # Errors

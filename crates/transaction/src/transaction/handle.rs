@@ -111,15 +111,6 @@ impl Transaction {
         self.begin_and_add_branch(database, true).await
     }
 
-    /// Former name of [`Self::on_read_only`].
-    #[deprecated(since = "0.2.0", note = "use `on_read_only`")]
-    pub async fn reading<C: Connection>(
-        &mut self,
-        database: &Database<C>,
-    ) -> Result<BranchHandle<C>, Error> {
-        self.on_read_only(database).await
-    }
-
     /// Begins read-write branches in two databases concurrently.
     ///
     /// # Errors
@@ -300,12 +291,6 @@ impl Committed {
             format!("transaction {} is committed, but not yet applied in every database", self.id);
         Err(Error::new(ErrorKind::Unreachable, message)
             .with_hint("a recovery sweep completes it when the database is reachable again"))
-    }
-
-    /// Former name of [`Self::wait_for_all`].
-    #[deprecated(since = "0.2.0", note = "use `wait_for_all`")]
-    pub async fn everywhere(self) -> Result<(), Error> {
-        self.wait_for_all().await
     }
 }
 

@@ -171,12 +171,6 @@ impl Transactions {
         self.shared.lock_sweep_report().clone()
     }
 
-    /// Former name of [`Self::last_sweep`].
-    #[deprecated(since = "0.2.0", note = "use `last_sweep`")]
-    pub fn findings(&self) -> SweepReport {
-        self.last_sweep()
-    }
-
     /// Waits up to `at_most` for all transactions in progress to finish, and returns whether they
     /// did. Use it for graceful shutdown.
     #[compile_once]
@@ -187,12 +181,6 @@ impl Transactions {
             }
         };
         timeout(at_most, settled).await.is_ok()
-    }
-
-    /// Former name of [`Self::wait_idle`].
-    #[deprecated(since = "0.2.0", note = "use `wait_idle`")]
-    pub async fn settle(&self, at_most: Duration) -> bool {
-        self.wait_idle(at_most).await
     }
 }
 
@@ -215,12 +203,6 @@ impl TransactionsBuilder {
     pub const fn sweep_interval(mut self, interval: Duration) -> Self {
         self.interval = interval;
         self
-    }
-
-    /// Former name of [`Self::sweep_interval`].
-    #[deprecated(since = "0.2.0", note = "use `sweep_interval`")]
-    pub const fn sweeps_every(self, interval: Duration) -> Self {
-        self.sweep_interval(interval)
     }
 
     /// Opens the decision log and starts background recovery.

@@ -50,26 +50,6 @@ pub use servers::Postgres;
 pub use sqlite::{Sqlite, SqliteConnection};
 pub use sweep::{InDoubt, InDoubtReason, SweepReport};
 
-/// Former name of [`InDoubt`].
-#[deprecated(since = "0.2.0", note = "use `InDoubt`")]
-pub type Doubt = InDoubt;
-
-/// Former name of [`SweepReport`].
-#[deprecated(since = "0.2.0", note = "use `SweepReport`")]
-pub type Findings = SweepReport;
-
-/// Former name of [`BranchHandle`].
-#[deprecated(since = "0.2.0", note = "use `BranchHandle`")]
-pub type On<C> = BranchHandle<C>;
-
-/// Former name of [`TransactionsBuilder`].
-#[deprecated(since = "0.2.0", note = "use `TransactionsBuilder`")]
-pub type Opening = TransactionsBuilder;
-
-/// Former name of [`StatementError`].
-#[deprecated(since = "0.2.0", note = "use `StatementError`")]
-pub type Refusal = StatementError;
-
 /// Logs the stage that a transaction has reached. Crash tests match on the stage texts to stop the
 /// process at that point.
 fn trace_stage(id: TransactionId, stage: &'static str) {

@@ -41,16 +41,6 @@ impl<C: Connection> Database<C> {
         };
         Self::open(name, IDLE_MAX, dial).await
     }
-
-    /// Former name of [`Self::from_pool`].
-    #[deprecated(since = "0.2.0", note = "use `from_pool`")]
-    pub async fn of_pool<D>(name: &str, pool: &Pool<D>) -> Result<Self, Error>
-    where
-        D: sqlx::Database<Connection = C>,
-        C: sqlx::Connection<Database = D>,
-    {
-        Self::from_pool(name, pool).await
-    }
 }
 
 #[async_trait]

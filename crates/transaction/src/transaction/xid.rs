@@ -26,8 +26,8 @@ impl<'a> Xid<'a> {
         // MariaDB uses hexadecimal for any name that contains a quote.
         let quoted = || data.split('\'').skip(1).step_by(2).collect::<String>();
         let bytes = match data.as_bytes() {
-            [b'0', b'x', ..] => from_hex(&data[2..])?,
-            [b'X', b'\'', ..] => from_hex(&quoted())?,
+            [b'0', b'x', ..] => hex::decode(&data[2..]).ok()?,
+            [b'X', b'\'', ..] => hex::decode(quoted()).ok()?,
             [b'\'', ..] => quoted().into_bytes(),
             // Older servers execute neither comment.
             raw => raw.to_vec(),
@@ -47,17 +47,10 @@ impl<'a> Xid<'a> {
 impl fmt::Display for Xid<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for part in [&self.global, &self.qualifier] {
-            f.write_str("X'")?;
-            part.iter().try_for_each(|byte| write!(f, "{byte:02X}"))?;
-            f.write_str("',")?;
+            write!(f, "X'{}',", hex::encode_upper(part))?;
         }
         f.write_str(self.format)
     }
-}
-
-fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-    (0..digits.len()).step_by(2).map(byte).collect()
 }
 
 #[cfg(test)]

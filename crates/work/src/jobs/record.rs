@@ -2,6 +2,7 @@
 
 use althing_client::kv::{KvWatch, Write};
 use althing_client::{Client, Group};
+use althing_engine_api::support::format::Format;
 use althing_engine_api::{Error, ErrorKind};
 use althing_macros::compile_once;
 use futures_util::future::BoxFuture;
@@ -12,6 +13,7 @@ use super::options::Settings;
 use crate::queue::retry::retry_transient;
 use crate::queue::{GroupName, Queue};
 
+const FORMAT: Format = Format { subject: "the job", number: 1 };
 /// The start of every job's key, and of the name of its group of workers.
 pub(super) const KEY_PREFIX: &str = "althing/jobs/";
 /// Maximum size of a job's name in bytes. Its queues' names add the ID and the partition.
@@ -142,6 +144,7 @@ impl JobStore {
         let key = self.key()?;
         let kv = self.client.kv();
         let Some(entry) = retry_transient(|| kv.get(&key)).await? else { return Ok(None) };
+        FORMAT.check_json(&self.name, &entry.value)?;
         let record: Record = serde_json::from_slice(&entry.value).map_err(|error| {
             Error::new(ErrorKind::Server, format!("the key `{key}` does not describe a job"))
                 .with_source(error)
@@ -158,7 +161,7 @@ impl JobStore {
     /// Returns whether the job now is `record`.
     #[compile_once]
     pub(super) async fn write_if_unchanged(&self, record: &mut Record) -> Result<bool, Error> {
-        let value = serde_json::to_vec(record).expect("a record has only string keys");
+        let value = FORMAT.mark(serde_json::to_vec(record).expect("a record has only string keys"));
         let write = match (Write::put(self.key()?, value), record.revision) {
             (write, 0) => write.if_absent(),
             (write, revision) => write.if_revision(revision),

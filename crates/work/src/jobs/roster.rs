@@ -48,9 +48,6 @@ pub struct JobEntry {
     pub left: Option<String>,
 }
 
-// The former name.
-pub use JobEntry as Engagement;
-
 impl Entry {
     /// Returns what the submitter of the job with this `id` should know of this worker.
     pub fn warnings(&self, id: u32) -> Vec<String> {

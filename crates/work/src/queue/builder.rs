@@ -9,7 +9,6 @@ use althing_macros::compile_once;
 use super::claims::Claimer;
 use super::engine::{BATCH_MESSAGES_MAX, ConsumerSettings, Feature, Message, Policy};
 use super::inventory::ConsumerState;
-use super::pace::RateLimiter;
 use super::rules::ConsumerRules;
 use super::{Consumer, Queue, tasks};
 
@@ -188,7 +187,6 @@ impl ConsumerBuilder {
         let source = Claimer {
             inventory: inventory.clone(),
             queues: queues.clone(),
-            pace: RateLimiter::new(queue.client.kv(), name, inventory.settings.lease),
             keeps_group: is_standalone,
             own_rules: follows_policy.then_some(rules),
             poll: poll.map(|interval| interval.clamp(Duration::from_millis(1), Message::DELAY_MAX)),

@@ -17,7 +17,6 @@ use super::engine::{
     ClaimOptions, Claimed, ConsumerSettings, Feature, MessageQueues, Status, Subscription,
 };
 use super::inventory::{ConsumerState, OutcomeKind, Request, State};
-use super::pace::RateLimiter;
 use super::progress::Mark;
 use super::renewals::Renewer;
 use super::retry::ConsecutiveFailures;
@@ -45,7 +44,6 @@ const SPARE_TURN_LIFETIME: Duration = Duration::from_secs(1);
 pub(super) struct Claimer {
     pub(super) inventory: Arc<ConsumerState>,
     pub(super) queues: Arc<dyn MessageQueues>,
-    pub(super) pace: RateLimiter,
     /// Whether a group that has vanished is created again.
     pub(super) keeps_group: bool,
     /// The consumer's own settings, if the group's policy replaces them.
@@ -126,8 +124,6 @@ impl Claimer {
         let mut spare = SpareTurns::default();
 
         loop {
-            self.wait_for_rate_limit().await;
-
             let demand = |state: &mut State| {
                 let is_outdated = is_stale || state.must_isolate() != *isolates;
                 match (state.is_closed, is_outdated && state.holds.is_empty()) {
@@ -226,10 +222,7 @@ impl Claimer {
         let wait = if is_awaited { wait.min(PRIORITY_CLAIM_TIMINGS.0) } else { wait };
 
         let pace = options.pace;
-        let uses_key = !engine.checks_pace() || self.pace.has_dependents();
-        if let Some(pace) = options.pace.take_if(|_| uses_key) {
-            limit = limit.min(RateLimiter::turn_size(pace.interval));
-        } else if let Some(turns) = spare.count() {
+        if let Some(turns) = spare.count() {
             (limit, options.pace) = (limit.min(turns), None);
         }
 
@@ -243,10 +236,6 @@ impl Claimer {
         if pace.is_some() && count > 0 {
             *spare = SpareTurns { count: expired, until: clock::now() + SPARE_TURN_LIFETIME };
         }
-        let admitted = match pace.filter(|_| !messages.is_empty()) {
-            Some(pace) => self.keep_to_key(&**engine, &mut messages, pace.interval, term).await,
-            None => Ok(()),
-        };
         if *isolates
             && inventory
                 .update_without_waking(|state| state.any_past_last_attempt(&messages, attempts_max))
@@ -262,7 +251,7 @@ impl Claimer {
         let is_full = count == limit;
         inventory
             .update(|state| state.end_claim(messages, is_full, term, (attempts_max, *isolates)));
-        claimed.and(admitted).map(|()| count)
+        claimed.map(|_| count)
     }
 
     /// Ends the messages that have expired, and returns their number.
@@ -282,37 +271,6 @@ impl Claimer {
         count
     }
 
-    /// Waits for a turn of the [key](super::pace) if that is in use. Gives the messages back if it
-    /// has none.
-    async fn keep_to_key(
-        &self,
-        engine: &dyn Subscription,
-        messages: &mut Vec<Claimed>,
-        interval: Duration,
-        term: Term,
-    ) -> Result<(), Error> {
-        let is_guest = engine.checks_pace();
-        if is_guest {
-            self.pace.look_for_dependents(interval).await;
-        }
-
-        let has_turn = if is_guest && !self.pace.has_dependents() {
-            Ok(self.pace.time_until_next_turn(interval).is_none())
-        } else {
-            // A queue of lower priority is served during the wait.
-            self.inventory.update(|state| state.empty_until = term.ends_at());
-            self.pace.try_acquire_turn(messages.len() as u32, interval, is_guest).await
-        };
-
-        if !matches!(has_turn, Ok(true)) {
-            for Claimed { receipt, .. } in messages.drain(..) {
-                self.inventory
-                    .update(|state| state.settle_unstarted(receipt, term, OutcomeKind::Counted));
-            }
-        }
-        has_turn.map(drop)
-    }
-
     /// Waits until the engine knows of a handler's pause, or until that has ended.
     async fn rest(&self, time: Duration) {
         self.inventory.update(|state| {
@@ -321,22 +279,6 @@ impl Claimer {
         let is_over = |state: &mut State| state.own_pause().is_none().then_some(());
         let _ = timeout(time, self.inventory.wait_until(is_over)).await;
         self.inventory.update_without_waking(|state| state.empty_until = Duration::ZERO);
-    }
-
-    /// Waits until the key allows a claim. The group counts as empty meanwhile, so that a
-    /// queue of lower priority is served.
-    async fn wait_for_rate_limit(&self) {
-        let pause = || {
-            let pace = self.inventory.update_without_waking(|state| state.rules.pace())?;
-            self.pace.time_until_next_turn(pace.interval)
-        };
-        while let Some(pause) = pause() {
-            self.inventory.update(|state| state.empty_until = clock::now() + pause);
-            sleep(pause.min(GROUP_CHECK_INTERVAL)).await;
-            if pause > GROUP_CHECK_INTERVAL && self.follows_policy() {
-                let _ = self.refresh_policy().await;
-            }
-        }
     }
 
     fn claim_options(&self, rules: ConsumerRules, isolates: bool) -> ClaimOptions {

@@ -388,7 +388,7 @@ impl Delivery {
     #[doc(hidden)]
     pub fn worker_name(&self) -> String {
         let machine = self.labels.machine.as_deref();
-        let machine = machine.map_or_else(crate::machine::host_name, str::to_owned);
+        let machine = machine.map_or_else(althing_os::host_name, str::to_owned);
         format!("{machine}:{}", std::process::id())
     }
 

@@ -12,7 +12,6 @@ pub(crate) mod hold;
 mod ids;
 mod inventory;
 pub mod operating;
-mod pace;
 mod progress;
 mod pruning;
 mod renewals;
@@ -180,9 +179,7 @@ impl Queue {
         queues.delete_group(name).await?;
         if queues.guarantees().supports(Feature::Control) {
             // A user may have rights only for queues.
-            for key in [pace::rate_limit_key(name), progress::key(name)] {
-                let _ = self.client.kv().delete(&key).await;
-            }
+            let _ = self.client.kv().delete(&progress::key(name)).await;
         }
         Ok(())
     }

@@ -54,13 +54,7 @@ impl Queue {
     #[compile_once]
     pub async fn sample_retries(&self, limit: usize) -> Result<Vec<Peeked>, Error> {
         let (queues, name) = self.open().await?;
-        let mut sample = match queues.retries(name, limit.min(BATCH_MESSAGES_MAX)).await {
-            // An older list of Redis's rights lacks HSCAN.
-            Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::Denied) => {
-                self.peek_page(Stage::Delayed, None, limit).await?
-            }
-            sample => sample?,
-        };
+        let mut sample = queues.retries(name, limit.min(BATCH_MESSAGES_MAX)).await?;
 
         sample.retain(|peeked| peeked.attempts > 0);
         sample.sort_by_key(|peeked| peeked.time);
@@ -107,8 +101,8 @@ impl Queue {
 
         self.check_exists().await?;
         match queues.hasten_retries(name).await {
-            // An older list of Redis's rights lacks HSCAN.
-            Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::Denied) => {}
+            // The engine has no index of all retries.
+            Err(error) if error.kind() == ErrorKind::Unsupported => {}
             hastened => return hastened,
         }
 
@@ -170,14 +164,19 @@ impl Queue {
         self.set_paused(true).await
     }
 
-    /// See [`Queue::pause_for`], which also asks the list of workers.
-    pub(crate) async fn store_pause_for(&self, time: Duration) -> Result<&GroupName, Error> {
+    /// Like [`Queue::pause`], and ends by itself after `time`. An earlier such pause that lasts
+    /// longer stays.
+    ///
+    /// # Errors
+    /// The time is zero, or over 366 days. See also [`Queue::pause`].
+    #[compile_once]
+    pub async fn pause_for(&self, time: Duration) -> Result<(), Error> {
         if !(Duration::from_millis(1)..=Message::DELAY_MAX).contains(&time) {
             return Err(Error::new(ErrorKind::Input, "a pause must last from 1 ms to 366 days"));
         }
         let (queues, name) = self.open_requiring(Feature::Control).await?;
         if queues.pause_for(name, time).await? {
-            Ok(name)
+            Ok(())
         } else {
             Err(self.not_found_error(name).await)
         }

@@ -89,7 +89,7 @@ impl DeadLetterLimits {
                 excess = excess.min(self.count_above_limit(queue).await?);
             }
 
-            // The expired messages that an older release has kept go first, and then the oldest,
+            // The expired messages among them go first, and then the oldest,
             // because operators need the recent failures most.
             page.sort_by_key(|dead| (dead.reason.as_deref() != Some(EXPIRED_REASON), dead.time));
             page.retain(|dead| {
@@ -123,7 +123,7 @@ impl DeadLetterLimits {
         Ok(queue.counts().await?.dead.saturating_sub(limit.into()))
     }
 
-    /// Returns how long a message stays. Clients of an older version store no time of death.
+    /// Returns how long a message stays. One without a time of death stays for ever.
     fn time_to_keep(self, dead: &Peeked) -> Duration {
         let end = dead.time.zip(self.age).and_then(|(time, age)| time.checked_add(age));
         end.map_or(Duration::MAX, |end| {

@@ -5,7 +5,6 @@ use althing_engine_api::{Error, ErrorKind};
 
 use super::crontab::store;
 use super::pause::Pause;
-use super::peers::require_controllable_peers;
 use super::record::{self, KEY_PREFIX};
 use super::trigger::request;
 use crate::queue::operating::most_similar_name;
@@ -22,7 +21,6 @@ pub async fn pause(client: &Client, name: &str) -> Result<(), Error> {
         return store::set_paused(client, name, true).await;
     }
     require_current(client, name).await?;
-    require_controllable_peers(client, name).await?;
     Pause::change(client, name, |causes| causes.is_paused = true).await.map(drop)
 }
 
@@ -51,7 +49,7 @@ pub async fn trigger(client: &Client, name: &str) -> Result<(), Error> {
     require_current(client, name).await?;
 
     // The tick would otherwise start at a time that nobody expects.
-    if require_controllable_peers(client, name).await? == 0 {
+    if !store::has_processes(client, name).await? {
         let message = format!("no process runs the schedule `{name}`");
         return Err(Error::new(ErrorKind::NotFound, message).with_hint("start one first"));
     }

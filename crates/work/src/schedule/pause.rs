@@ -10,7 +10,6 @@ use althing_engine_api::{Error, clock};
 use super::record::{from_unix_seconds, to_unix_seconds};
 
 /// A key holds the words of its [`Causes`], or the Unix time at which the last pause has ended.
-/// Older releases take any word for a pause.
 const KEY_PREFIX: &str = "althing/schedule-pauses/";
 
 pub(super) fn key(name: &str) -> String {

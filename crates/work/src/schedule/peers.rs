@@ -3,22 +3,20 @@
 
 use std::time::{Duration, SystemTime};
 
-use althing_client::{Client, Group, Guard};
-use althing_engine_api::{Error, ErrorKind, clock};
+use althing_client::{Group, Guard};
+use althing_engine_api::{Error, clock};
 use althing_macros::compile_once;
 
-use super::record::KEY_PREFIX;
 use crate::queue::retry::{RecentDenials, retry_transient_or_full};
 
-/// The mark after the start time in the payload of a process that obeys pauses and triggers. Older
-/// releases do not.
-const OBEYS_PAUSES_MARK: char = '+';
+/// Separates the start from the version in a payload.
+const SEPARATOR: char = '+';
 
 /// This process's membership in the group of the schedule's processes.
 pub(super) struct Peers {
     group: Group,
     lease: Duration,
-    /// The start of this process, the mark, its version, a space, and its times. Later starts sort
+    /// The start of this process, a plus, its version, a space, and its times. Later starts sort
     /// last.
     payload: String,
     membership: Guard,
@@ -36,7 +34,7 @@ impl Peers {
             .duration_since(SystemTime::UNIX_EPOCH)
             .unwrap_or_default()
             .as_micros();
-        let payload = format!("{start:020}{OBEYS_PAUSES_MARK}{version} {times}");
+        let payload = format!("{start:020}{SEPARATOR}{version} {times}");
         let membership =
             retry_transient_or_full(|| group.join(&payload).lease(lease).into_future()).await?;
 
@@ -94,25 +92,7 @@ struct Work<'a> {
 impl<'a> Work<'a> {
     fn of(payload: &'a str) -> Option<Self> {
         let (start, times) = payload.split_once(' ')?;
-        let version = start.split_once(OBEYS_PAUSES_MARK).map(|(_, version)| version);
+        let version = start.split_once(SEPARATOR).map(|(_, version)| version);
         Some(Self { times, version: version.filter(|version| !version.is_empty()) })
     }
-}
-
-/// Returns the number of a schedule's processes. Fails if one would ignore a pause or a trigger.
-pub(super) async fn require_controllable_peers(
-    client: &Client,
-    name: &str,
-) -> Result<usize, Error> {
-    let members = client.group(&format!("{KEY_PREFIX}{name}")).members().await?;
-    let mut payloads = members.iter().map(|member| String::from_utf8_lossy(&member.payload));
-    if payloads.all(|payload| {
-        payload.split(' ').next().is_some_and(|start| start.contains(OBEYS_PAUSES_MARK))
-    }) {
-        return Ok(members.len());
-    }
-
-    let message = format!("a process of an older release runs the schedule `{name}`");
-    Err(Error::new(ErrorKind::Unsupported, message)
-        .with_hint("upgrade or stop it, because it ignores pauses and triggers"))
 }

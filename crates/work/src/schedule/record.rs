@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use althing_client::Client;
 use althing_client::kv::{Entry, Write};
+use althing_engine_api::support::format::Format;
 use althing_engine_api::{Error, ErrorKind, clock};
 use althing_macros::compile_once;
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{Cron, pause, trigger};
 use crate::queue::retry::retry_transient_or_full;
 
+const FORMAT: Format = Format { subject: "the schedule in the key", number: 1 };
 /// The start of the name of each schedule's key, lock and group.
 pub(super) const KEY_PREFIX: &str = "althing/schedules/";
 /// The reason of the failure of a tick whose process has ended without storing an outcome.
@@ -38,7 +40,7 @@ pub(super) struct Record {
     pub(super) time_limit: Option<Duration>,
     /// The ID of the last trigger whose tick has started.
     pub(super) trigger: Option<u64>,
-    /// The Unix time at which the key was created. A write of an older release removes this field.
+    /// The Unix time at which the key was created.
     pub(super) created: Option<u64>,
     /// The Unix time up to which missed ticks were skipped without a later one in their place.
     pub(super) skipped: Option<u64>,
@@ -105,7 +107,8 @@ impl Record {
         key: &str,
     ) -> Result<bool, Error> {
         self.nonce = rand::random();
-        let write = Write::put(key, serde_json::to_vec(self).expect("a record is JSON"));
+        let write =
+            Write::put(key, FORMAT.mark(serde_json::to_vec(self).expect("a record is JSON")));
         let write =
             if self.revision == 0 { write.if_absent() } else { write.if_revision(self.revision) };
 
@@ -125,6 +128,7 @@ impl Record {
     }
 
     pub(super) fn decode(entry: &Entry) -> Result<Self, Error> {
+        FORMAT.check_json(&entry.key, &entry.value)?;
         let record: Self = serde_json::from_slice(&entry.value).map_err(|error| {
             Error::new(ErrorKind::Server, format!("the key `{}` holds no schedule", entry.key))
                 .with_hint("delete the schedule, or the key")

@@ -1,7 +1,5 @@
 //! Queues as a source of the worker.
 
-use std::convert::Infallible;
-use std::fmt;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +13,7 @@ use tokio::time::sleep;
 
 use super::ending::{self, BATCHED_CONCLUSIONS_MAX, EndedAttempt};
 use super::roster::Source;
-use super::run::{AttemptLimits, SourceRunner, drained_error, spawn_aborting_on_drop};
+use super::run::{AttemptLimits, SourceRunner, spawn_aborting_on_drop};
 use super::{Attempt, Concluder, Failure, Interrupt, Worker};
 use crate::queue::retry::RecentDenials;
 use crate::queue::{Consumer, Delivery};
@@ -123,7 +121,8 @@ impl Consuming {
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
         let Self { worker, consumer, intake, confirms } = self;
-        let run = runner(&worker, &consumer);
+        let run = SourceRunner::new(&worker, Source::new("queue", consumer.describe_groups()));
+        run.activity.reporter.get_or_init(|| consumer.reporter());
 
         let handler = Arc::new((handler, Semaphore::new(BATCHED_CONCLUSIONS_MAX)));
         let start = |offer| {
@@ -141,56 +140,6 @@ impl Consuming {
     pub const fn client(&self) -> &Client {
         &self.consumer.client
     }
-}
-
-impl Consumer {
-    /// Passes messages to `handler`, up to `concurrency` at a time, until an error or until this
-    /// call is cancelled. `Ok` completes a message, and `Err` retries it with that reason.
-    ///
-    /// Cancelling this call gives the running messages back without counting an attempt. A panic
-    /// fails its attempt. A handler is cancelled at its time limit, or if its lease is lost.
-    ///
-    /// The handlers can borrow from the caller, and share its thread. [`Worker::consume`] gives
-    /// each a Tokio task, and lets it reject or postpone.
-    ///
-    /// # Errors
-    /// An operator has drained this worker. See also [`Consumer::receive`].
-    #[deprecated(since = "0.3.0", note = "use `Worker::consume`")]
-    #[expect(deprecated, reason = "both forms stay")]
-    pub async fn run<E: fmt::Display>(
-        &self,
-        concurrency: usize,
-        handler: impl AsyncFn(&Delivery) -> Result<(), E>,
-    ) -> Result<Infallible, Error> {
-        self.run_until(pending(), concurrency, handler).await?;
-        Err(drained_error())
-    }
-
-    /// Like [`Consumer::run`]. When `stop` resolves, it starts no more messages, and returns after
-    /// the running handlers have ended. Then [`close`](Consumer::close) the consumer.
-    ///
-    /// # Errors
-    /// See [`Consumer::receive`].
-    #[deprecated(since = "0.3.0", note = "use `Worker::consume`")]
-    pub async fn run_until<E: fmt::Display>(
-        &self,
-        stop: impl Future<Output = ()>,
-        concurrency: usize,
-        handler: impl AsyncFn(&Delivery) -> Result<(), E>,
-    ) -> Result<(), Error> {
-        let worker = Worker::new(concurrency.try_into().unwrap_or(u32::MAX));
-        let run = runner(&worker, self);
-
-        let offers = admitted_messages(&worker, self, IntakeRules::default(), |_| Ok(()));
-        let start = |offer| run_borrowed_attempt(&run, offer, &handler);
-        run.serve(&self.client, stop, offers, start).await
-    }
-}
-
-fn runner(worker: &Worker, consumer: &Consumer) -> Arc<SourceRunner> {
-    let run = SourceRunner::new(worker, Source::new("queue", consumer.describe_groups()));
-    run.activity.reporter.get_or_init(|| consumer.reporter());
-    run
 }
 
 async fn run_attempt<T, F: Future<Output = Result<(), Failure>>>(
@@ -211,18 +160,6 @@ async fn run_attempt<T, F: Future<Output = Result<(), Failure>>>(
 
     let concluder = concluder.map(|concluder| (concluder, room));
     EndedAttempt { run: &run, delivery, slot, confirms }.end(finish, concluder).await;
-    Ok(())
-}
-
-async fn run_borrowed_attempt<E: fmt::Display>(
-    run: &SourceRunner,
-    AdmittedMessage { delivery, slot, .. }: AdmittedMessage<()>,
-    handler: &impl AsyncFn(&Delivery) -> Result<(), E>,
-) -> Result<(), Error> {
-    let interrupt = Interrupt::default();
-    let work = async { handler(&delivery).await.map_err(Failure::retry) };
-    let finish = run.supervise(attempt_limits(&delivery), &interrupt, delivery.span(), work).await;
-    EndedAttempt { run, delivery, slot, confirms: false }.end(finish, None).await;
     Ok(())
 }
 

@@ -10,7 +10,6 @@ mod interrupt;
 mod metrics;
 mod outcomes;
 mod outputs;
-mod pausing;
 pub mod roster;
 mod run;
 mod slots;
@@ -56,7 +55,7 @@ impl Worker {
     pub fn new(slots: impl Into<Slots>) -> Self {
         Self {
             slots: slots.into(),
-            machine: crate::machine::host_name().into(),
+            machine: althing_os::host_name().into(),
             grace: Duration::MAX,
             cleanup: Duration::ZERO,
             is_listed: true,

@@ -78,15 +78,12 @@ pub struct Entry {
     pub is_draining: bool,
     /// What it works for.
     pub sources: Vec<Source>,
-    /// Its version of Althing. Workers before 0.3.0 state none.
+    /// Its version of Althing.
     pub version: Option<String>,
     #[serde(skip)]
     request_key: String,
     #[serde(skip)]
     runs_jobs: bool,
-    /// Whether it deletes a request that it has seen. Older workers, which list no sources, do not.
-    #[serde(skip)]
-    confirms: bool,
 }
 
 /// A queue, job or schedule for which a worker runs attempts.
@@ -139,12 +136,10 @@ pub async fn list(althing: &impl AsClient) -> Result<Vec<Entry>, Error> {
     let mut entries = Vec::new();
     for section in [&JOB_WORKERS, &OTHER_WORKERS] {
         for member in althing.as_client().group(section.group).members().await? {
-            let payload: Value = serde_json::from_slice(&member.payload).unwrap_or_default();
-            let Ok(entry) = Entry::deserialize(&payload) else { continue };
+            let Ok(entry) = serde_json::from_slice(&member.payload) else { continue };
             entries.push(Entry {
                 request_key: section.drain_request_key(member.token),
                 runs_jobs: section.group == JOB_WORKERS.group,
-                confirms: payload.get("sources").is_some(),
                 ..entry
             });
         }
@@ -180,7 +175,7 @@ pub async fn drain(althing: &impl AsClient, worker: &Entry) -> Result<(), Error>
 /// # Errors
 /// The engine fails the request.
 pub async fn is_drain_pending(althing: &impl AsClient, worker: &Entry) -> Result<bool, Error> {
-    Ok(worker.confirms && althing.as_client().kv().get(&worker.request_key).await?.is_some())
+    Ok(althing.as_client().kv().get(&worker.request_key).await?.is_some())
 }
 
 impl Entry {

@@ -16,7 +16,6 @@ use althing::{Althing, Error};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
-use crate::mix::Switch;
 use crate::network::{self, Connection, Request};
 use crate::{ledger, world};
 
@@ -96,32 +95,45 @@ impl WaitQueues for Remote<dyn Engine> {
         send!(self.enter(&claim) if true).await
     }
 
-    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        send!(self.position(&claim)).await
+    fn position<'a>(
+        &'a self,
+        claim: &'a Claim,
+    ) -> BoxFuture<'a, Result<Option<QueuePosition>, Error>> {
+        Box::pin(async move { send!(self.position(&claim)).await })
     }
 
-    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
-        self.connection.wait("wait_removed", self.server.wait_removed(resource, members)).await
+    fn wait_removed<'a>(
+        &'a self,
+        resource: &'a Resource,
+        members: &'a [Token],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            self.connection.wait("wait_removed", self.server.wait_removed(resource, members)).await
+        })
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
         send!(self.leave(&claim)).await
     }
 
-    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        send!(self.set_payload(&claim, &payload) if true).await
+    fn set_payload<'a>(
+        &'a self,
+        claim: &'a Claim,
+        payload: &'a [u8],
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { send!(self.set_payload(&claim, &payload) if true).await })
     }
 
-    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
-        send!(self.members(&resource)).await
+    fn members<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, Result<Vec<Member>, Error>> {
+        Box::pin(async move { send!(self.members(&resource)).await })
     }
 
     async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
         self.connection.wait("changed", self.server.changed(resource, known)).await
     }
 
-    async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        send!(self.resources()).await
+    fn resources(&self) -> BoxFuture<'_, Result<Vec<Resource>, Error>> {
+        Box::pin(async move { send!(self.resources()).await })
     }
 }
 
@@ -143,8 +155,14 @@ impl Entries for Remote<dyn Engine> {
         send!(self.write(&write) if write.value.is_some()).await
     }
 
-    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
-        self.connection.wait("wait_changed", self.server.wait_changed(prefix, known)).await
+    fn wait_changed<'a>(
+        &'a self,
+        prefix: &'a str,
+        known: &'a [Entry],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            self.connection.wait("wait_changed", self.server.wait_changed(prefix, known)).await
+        })
     }
 }
 
@@ -280,11 +298,6 @@ impl Subscription for Remote<ledger::Consumer> {
 
     fn idle(&self, options: ClaimOptions) -> Option<BoxFuture<'_, ()>> {
         self.server.subscription.idle(options)
-    }
-
-    fn checks_pace(&self) -> bool {
-        // An engine with the routines of an older release leaves the rate to the consumers.
-        !world::has(Switch::RateByKey)
     }
 
     fn next_turn(&self) -> Option<Duration> {

@@ -34,7 +34,6 @@ switches! {
     Expiry 30 needs Queues,
     Rates 30 needs Queues,
     RateBursts 30 needs Rates,
-    RateByKey 20 needs Rates,
     MaxRunning 25 needs Queues,
     SecondQueue 50 needs Queues,
     Priorities 50 needs SecondQueue,

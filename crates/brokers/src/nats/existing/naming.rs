@@ -1,6 +1,6 @@
 //! Which durable consumer belongs to a group.
 //!
-//! The short name is that of the group with `_` for `.`, as released versions and other clients
+//! The short name is that of the group with `_` for `.`, as other clients
 //! know it. Several groups can have the same. The first keeps it, and the others take a long name.
 
 use althing_engine_api::queue::GroupName;

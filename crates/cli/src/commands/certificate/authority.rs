@@ -1,11 +1,9 @@
 //! A certificate authority (CA) stored in a folder, and the certificates it issues.
 
-use std::fs::{File, OpenOptions};
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use althing_text::pem;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
@@ -14,7 +12,6 @@ use time::{Duration, OffsetDateTime};
 
 use crate::failure::{Failure, Kind};
 use crate::input;
-use crate::transport::private_key_problem;
 
 /// Certificates are backdated by this much to tolerate clock skew.
 const BACKDATE: Duration = Duration::hours(1);
@@ -74,8 +71,9 @@ impl Authority {
             input::read_pem(path).map_err(|error| file_error("read", path, &error).hint(hint))
         };
         let key = read(&files.key)?;
-        let key = KeyPair::from_pem(&key)
-            .map_err(|_| file_error("use", &files.key, &private_key_problem(&key)))?;
+        let key: pem::PrivateKeyDer<'_> = pem::first_section(key.as_bytes())
+            .map_err(|error| file_error("use", &files.key, &error))?;
+        let key = KeyPair::try_from(&key).map_err(|error| file_error("use", &files.key, &error))?;
         let issuer = Issuer::from_ca_cert_pem(&read(&files.certificate)?, key)
             .map_err(|error| file_error("use", &files.certificate, &error))?;
         Ok(Self { folder: folder.to_owned(), issuer })
@@ -146,22 +144,10 @@ fn write_files(
         }
     }
     for (path, text, mode) in [(&files.key, key, 0o600), (&files.certificate, certificate, 0o644)] {
-        write_atomically(path, text, mode).map_err(|error| file_error("write", path, &error))?;
+        althing_os::files::replace(path, text.as_bytes(), mode)
+            .map_err(|error| file_error("write", path, &error))?;
     }
     Ok(())
-}
-
-/// Writes a temporary file and renames it, so a node that reloads the file never reads half of it.
-fn write_atomically(path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
-    let temporary = path.with_added_extension("new");
-    if temporary.exists() {
-        std::fs::remove_file(&temporary)?;
-    }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    std::fs::rename(&temporary, path)?;
-    File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 fn file_error(what: &str, path: &Path, error: &dyn std::fmt::Display) -> Failure {

@@ -63,7 +63,7 @@ impl<'a> Reader<'a> {
 
     fn read_line(&mut self, number: usize, bytes: &[u8]) -> Result<(), Failure> {
         let line = String::from_utf8_lossy(bytes);
-        let line = line.trim_start_matches('\u{feff}').trim_ascii();
+        let line = line.trim_start_matches(althing_text::MARK).trim_ascii();
         let comment = line.strip_prefix('#');
         if line.contains(['\0', '\r']) || comment.is_none() && str::from_utf8(bytes).is_err() {
             return refuse("this is no line of UTF-8", "save the file as UTF-8, with LF or CRLF");
@@ -256,8 +256,8 @@ fn split_command(command: &str) -> Result<(String, String), Failure> {
     }
 }
 
-/// Returns the program's name and a hash of the entry. Processes of all releases must agree on it,
-/// or a tick runs twice, so this must never change.
+/// Returns the program's name and a hash of the entry. Stored schedules have this name, so it must
+/// never change, or a tick runs twice.
 fn derive_name(cron: &Cron, user: Option<&str>, command: &str) -> String {
     let whole = [cron.expression(), cron.zone_name(), user.unwrap_or_default(), command];
     format!("{}-{:08x}", program_of(command), hash(&whole.join("\n")) as u32)

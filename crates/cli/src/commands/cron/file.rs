@@ -1,7 +1,6 @@
 //! `althing cron --file`: runs all entries of a crontab on one client and one worker.
 
 use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -19,7 +18,7 @@ use crate::logging::with_logging;
 use crate::outcome::Outcome;
 use crate::output::{note, print_list, warn};
 
-const BYTES_MAX: usize = 1 << 20;
+const BYTES_MAX: u64 = 1 << 20;
 
 pub(super) async fn run(
     global: &GlobalArguments,
@@ -55,13 +54,9 @@ fn load(
     name: &str,
     path: &Path,
 ) -> Result<Vec<(Entry, Program)>, Failure> {
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+    let bytes = File::open(path)
+        .and_then(|file| althing_text::read_decoded(file, BYTES_MAX))
         .map_err(|error| Failure::usage("cannot read the file").cause(error))?;
-    if bytes.len() > BYTES_MAX {
-        return Err(Failure::usage("the file exceeds 1 MiB").hint("check that it is a crontab"));
-    }
     let whole = std::path::absolute(path).unwrap_or_default();
     let has_users =
         arguments.system || whole == Path::new("/etc/crontab") || whole.starts_with("/etc/cron.d");

@@ -48,22 +48,21 @@ Examples:
   althing cron '0 0 L * *' --next 5")]
 pub(crate) struct CronArguments {
     /// Name of the schedule or the crontab, the same on all machines
-    #[arg(required_unless_present = "list")]
-    pub(crate) name: Option<String>,
+    pub(crate) name: String,
     /// MINUTE HOUR DAY MONTH WEEKDAY in quotes, with the seconds before them if needed, or a name
     /// such as @daily
-    #[arg(required_unless_present_any = ["list", "delete", "next", "file"])]
+    #[arg(required_unless_present_any = ["next", "file"])]
     expression: Option<String>,
     /// Run each entry of this crontab as a schedule
     #[arg(long, value_name = "FILE", group = "action")]
-    #[arg(conflicts_with_all = ["expression", "list", "delete", "command"])]
+    #[arg(conflicts_with_all = ["expression", "command"])]
     #[arg(conflicts_with_all = ["send", "body", "order_key"])]
     file: Option<PathBuf>,
     /// The crontab has a user before each command, like /etc/crontab
     #[arg(long, requires = "file", conflicts_with = "expression")]
     system: bool,
     /// Time zone of the expression, such as Europe/Berlin [default: UTC]
-    #[arg(long, aliases = ["tz", "timezone"])]
+    #[arg(long)]
     zone: Option<String>,
     /// Ticks that were due during an outage, an earlier run, or an unfinished message
     #[arg(long, value_name = "RULE", default_value = "latest", ignore_case = true)]
@@ -89,14 +88,6 @@ pub(crate) struct CronArguments {
     /// Print this many coming ticks, and exit
     #[arg(long, value_name = "COUNT", group = "action")]
     next: Option<NonZero<u16>>,
-    /// List the schedules with their last ticks
-    #[arg(long, group = "action", conflicts_with_all = ["name", "next", "send", "command"])]
-    #[arg(hide = true)]
-    list: bool,
-    /// Forget the schedule's last tick; stop its processes first
-    #[arg(long, group = "action", hide = true)]
-    #[arg(conflicts_with_all = ["expression", "list", "next", "send", "command"])]
-    delete: bool,
     #[command(flatten)]
     worker: WorkerArguments,
     /// Command and its arguments
@@ -141,14 +132,8 @@ pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: &CronArguments,
 ) -> Result<Outcome, Failure> {
-    let name = arguments.name.as_deref().unwrap_or_default();
+    let name = arguments.name.as_str();
     let format = global.format();
-    if arguments.list {
-        return CronVerb::List.run(global).await;
-    }
-    if arguments.delete {
-        return CronVerb::Delete { name: name.to_owned() }.run(global).await;
-    }
     if let Some(path) = &arguments.file {
         return file::run(global, arguments, name, path).await;
     }

@@ -30,7 +30,9 @@ pub(super) fn configure(
         return Ok(());
     }
     if load_from_data_folder(node)? {
-        reject_unimported_data(node)?;
+        if !(values.moves_into_member && althing_node::data_folder::has_store(&node.data)) {
+            reject_unimported_data(node)?;
+        }
         node.expects_peers = lists_peers(values) && may_be_alone_by_mistake(&node.data);
         return adopt_name(node, name, advertised.is_some());
     }

@@ -72,7 +72,6 @@ pub(crate) async fn run(flags: Vec<OsString>) -> Result<Outcome, Failure> {
 
 async fn serve(values: &Values) -> Result<Outcome, Failure> {
     recovery::prepare(values).await?;
-    recovery::make_room_for_replacement(values).await?;
     recovery::move_into_member(values)?;
     let server = convert::server(values, Purpose::Serve)?;
     for warning in &server.warnings {

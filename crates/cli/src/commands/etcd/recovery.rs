@@ -1,7 +1,6 @@
-//! etcd's recovery procedures: a restored `member`, a removed one, and `--force-new-cluster`.
+//! etcd's recovery procedures: a restored `member` and `--force-new-cluster`.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use std::{fs, io};
 
 use althing_etcd_file::Restored;
@@ -15,9 +14,6 @@ use super::url::Url;
 use super::values::Values;
 use crate::failure::{Failure, Kind};
 use crate::server::{self, Launch, Reason};
-
-/// Bounds the question whether the cluster waits for a replacement, with its look-ups.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Makes the data folder hold what the operator has asked for.
 pub(super) async fn prepare(values: &Values) -> Result<(), Failure> {
@@ -100,41 +96,13 @@ async fn require_no_leader(values: &Values, data: &Path) -> Result<(), Failure> 
         .hint("remove --force-new-cluster; to leave those members all the same, stop them first"))
 }
 
-/// Only the operator can decide this, because until then the node outlasts a removal of `member`.
+/// Only the operator can decide that etcd's data beside a node is outdated.
 pub(super) fn move_into_member(values: &Values) -> Result<(), Failure> {
     let data = convert::data_folder(values);
     if !values.moves_into_member || !has_store(&data) {
         return Ok(());
     }
     server::move_into_member(&convert::server(values, Purpose::Serve)?.launch.node)
-}
-
-/// Removing `member` does not wipe a node whose files lie beside it. This sets them aside if the
-/// cluster waits for a new member here. Otherwise such nodes could revive their old cluster.
-pub(super) async fn make_room_for_replacement(values: &Values) -> Result<(), Failure> {
-    let data = convert::data_folder(values);
-    let joins = values.text("initial-cluster-state") == Some("existing");
-    if !joins || server::holds_etcd_data(&data) || !has_store(&data) {
-        return Ok(());
-    }
-    let Launch { node, options, addresses, .. } = convert::server(values, Purpose::Serve)?.launch;
-    let name = convert::name(values).to_owned();
-    let mut new = Settings {
-        name,
-        data: nested(&data),
-        members: Vec::new(),
-        join: Vec::new(),
-        write_quorum: None,
-        ..node
-    };
-    let is_valid = cluster::configure(values, &mut new, false).is_ok();
-    let Some(startup) = Startup::new(new, options).ok().filter(|_| is_valid) else { return Ok(()) };
-    let question = startup.is_awaited(&data, addresses.peer.iter().all(|it| it.is_plain));
-    if tokio::time::timeout(QUESTION_TIMEOUT, question).await != Ok(true) {
-        return Ok(());
-    }
-    tracing::warn!("`member` is gone, and the cluster waits for a new member at this address");
-    server::replace_data(&data, Reason::Wipe, |_| Ok(()))
 }
 
 /// `node` is alone, and has the name of the flags.

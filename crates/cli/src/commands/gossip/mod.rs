@@ -27,7 +27,6 @@ pub(crate) enum GossipCommand {
     Join(JoinArguments),
     /// List the living members, as one node sees them
     #[command(after_help = "Example:\n  althing gossip list --seed 10.0.0.5:7946 --tag role=web")]
-    #[command(alias = "members")]
     List {
         /// Also list those that have failed or left
         #[arg(long)]

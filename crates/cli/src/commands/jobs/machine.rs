@@ -10,6 +10,7 @@ use althing_command_jobs::host::{Host, HostSettings};
 use althing_command_jobs::resources::{Declared, SlotCount};
 use althing_command_jobs::sent::FileSettings;
 use althing_command_jobs::worker::Machine;
+use althing_text::quantities::parse_memory;
 use clap::Args;
 
 use crate::failure::Failure;
@@ -84,20 +85,6 @@ impl MachineArguments {
             declared: self.declared(),
         };
         Ok((Host::new(settings), commands))
-    }
-}
-
-/// As in GNU parallel and Slurm, `4G` is 4 GiB.
-pub(super) fn parse_size(text: &str) -> Result<u64, String> {
-    let binary = if text.ends_with(['K', 'M', 'G', 'T']) { "i" } else { "" };
-    crate::settings::size::parse(&format!("{text}{binary}"))
-}
-
-/// A number alone is bytes for Althing, and mebibytes for Slurm.
-pub(super) fn parse_memory(text: &str) -> Result<u64, String> {
-    match text.parse::<u64>() {
-        Ok(number) => Err(format!("write a unit, as in {number}M or {number}G")),
-        Err(_) => parse_size(text),
     }
 }
 

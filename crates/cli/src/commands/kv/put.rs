@@ -9,9 +9,9 @@ use super::show;
 use super::store::KeyStore;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
+use crate::lease_id;
 use crate::outcome::Outcome;
 use crate::output::{Format, print, print_json, print_line, warn};
-use crate::{input, lease_id};
 
 /// Maximum bytes read from standard input. No server accepts a larger value.
 const VALUE_BYTES_MAX: u64 = 64 << 20;
@@ -88,7 +88,7 @@ fn read_value_from_stdin() -> Result<Vec<u8>, Failure> {
         return Err(Failure::usage("the value on standard input is larger than 64 MiB")
             .hint("store the data elsewhere and write a reference to it"));
     }
-    if value.starts_with(input::BOM.as_bytes()) || input::is_utf16(&value) {
+    if althing_text::has_mark(&value) {
         warn("the value starts with a byte order mark (BOM), which is stored with it");
     }
     Ok(value)

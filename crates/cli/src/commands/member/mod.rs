@@ -49,7 +49,7 @@ Examples:
     #[command(after_help = "Example:\n  althing server member promote n4")]
     Promote(MemberArgument),
     /// Transfer leadership to a member, e.g. before stopping the leader
-    #[command(alias = "lead", after_help = "Example:\n  althing server member move-leader n2")]
+    #[command(after_help = "Example:\n  althing server member move-leader n2")]
     MoveLeader(MemberArgument),
 }
 

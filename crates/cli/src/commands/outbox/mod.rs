@@ -38,7 +38,6 @@ pub(crate) enum OutboxCommand {
     Relay(relay::RelayArguments),
     /// Count the waiting and the refused rows of each queue, and say why
     #[command(after_help = "Example:\n  althing outbox list --from sqlite:shop.db -o json")]
-    #[command(alias = "status")]
     List(OutboxDatabase),
     /// Offer the refused rows to the relays again
     #[command(after_help = "Example:\n  althing outbox retry --from mysql://shop@db/shop")]

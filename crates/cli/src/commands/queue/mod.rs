@@ -38,7 +38,6 @@ pub(crate) enum QueueCommand {
     /// List the leased, ready and delayed messages without taking them
     Peek(peek::PeekArguments),
     /// List the dead messages (the dead-letter queue) with their reasons
-    #[command(alias = "dead")]
     Failed(peek::DeadArguments),
     /// Delete single messages, also running and dead ones
     #[command(after_help = "\
@@ -76,7 +75,6 @@ Examples:
     Policy(policy::StoreArguments),
     /// Make dead messages ready again
     #[command(after_help = "Example:\n  althing queue retry mail --id order-7")]
-    #[command(alias = "replay")]
     Retry {
         #[command(flatten)]
         target: Target,

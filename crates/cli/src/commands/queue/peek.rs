@@ -68,7 +68,6 @@ struct Paging {
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum State {
     Leased,
-    #[value(alias = "waiting")]
     Ready,
     Delayed,
     Dead,

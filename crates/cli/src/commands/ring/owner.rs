@@ -121,7 +121,7 @@ impl AnyRing {
 /// Prints the owner of each key on standard input.
 pub(crate) fn run(arguments: &OwnerArguments, format: Format) -> Result<Outcome, Failure> {
     let owners = AnyRing::new(arguments)?;
-    let mut keys = KeyReader::new(io::stdin().lock());
+    let mut keys = KeyReader::new(althing_text::Decoded::new(io::stdin().lock()));
     let mut out = BufWriter::new(io::stdout().lock());
     let written = write_owners(&owners, &mut keys, &mut out, format);
     // Results from before an input error are still valid, so flush them.
@@ -210,8 +210,9 @@ impl<R: io::Read> KeyReader<R> {
         if read == 0 {
             return Ok(None);
         }
-        if self.number == 1 {
-            check_encoding_and_strip_bom(&mut self.line)?;
+        let is_whole_input = self.number == 1 && !self.line.ends_with(b"\n");
+        if is_whole_input && self.line.trim_ascii_end().contains(&b'\r') {
+            warn("the input is one key with carriage returns in it; end lines with LF or CR LF");
         }
         let key = self.line.strip_suffix(b"\n").unwrap_or(&self.line);
         let key = key.strip_suffix(b"\r").unwrap_or(key);
@@ -221,21 +222,6 @@ impl<R: io::Read> KeyReader<R> {
         }
         Ok(Some((self.number, key)))
     }
-}
-
-/// Keys are arbitrary bytes, so only the first line shows how an editor saved the file.
-fn check_encoding_and_strip_bom(first: &mut Vec<u8>) -> Result<(), Failure> {
-    if input::is_utf16(first) {
-        return Err(Failure::usage("the keys are UTF-16").hint("save them as UTF-8"));
-    }
-    if first.starts_with(input::BOM.as_bytes()) {
-        warn("the byte order mark (BOM) before the first key is ignored");
-        first.drain(..input::BOM.len());
-    }
-    if !first.ends_with(b"\n") && first.trim_ascii_end().contains(&b'\r') {
-        warn("the input is one key with carriage returns in it; end lines with LF or CR LF");
-    }
-    Ok(())
 }
 
 #[cfg(test)]

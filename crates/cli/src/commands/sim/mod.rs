@@ -31,7 +31,7 @@ pub(crate) struct SimArguments {
     #[arg(long, value_name = "SEEDS", default_value = "1..1000")]
     seeds: Seeds,
     /// Consensus protocol
-    #[arg(long = "consensus", alias = "protocol")]
+    #[arg(long = "consensus")]
     #[arg(default_value = "raft", value_parser = input::one_of(&["raft", "paxos"]))]
     protocol: String,
     /// Number of nodes [default: chosen by the seed]
@@ -41,19 +41,19 @@ pub(crate) struct SimArguments {
     #[arg(long, value_name = "FAULTS", default_value = "all", value_parser = parse_faults)]
     faults: FaultSet,
     /// Simulated time during which faults are injected
-    #[arg(long, alias = "storm", value_name = "TIME", default_value = "2s")]
+    #[arg(long, value_name = "TIME", default_value = "2s")]
     #[arg(value_parser = duration::parse)]
     fault_duration: Duration,
     /// Steady load in requests per simulated second, with the server's default timeouts [default:
     /// the seed chooses a high load and short timeouts]
-    #[arg(long, alias = "operations", value_name = "RATE", value_parser = parse_request_rate)]
+    #[arg(long, value_name = "RATE", value_parser = parse_request_rate)]
     request_rate: Option<NonZero<u32>>,
     /// Fail if a fault or recovery branch is never reached; implied by 10000 or more runs with all
     /// faults
     #[arg(long)]
     coverage: bool,
     /// Number of parallel runs [default: one per core]
-    #[arg(short = 'j', long = "slots", alias = "jobs", value_name = "COUNT")]
+    #[arg(short = 'j', long = "slots", value_name = "COUNT")]
     #[arg(value_parser = input::parse_normalized::<NonZero<usize>>)]
     jobs: Option<NonZero<usize>>,
 }

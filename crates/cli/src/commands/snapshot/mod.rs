@@ -89,15 +89,13 @@ pub(crate) fn show(file: &Path, summary: &BackupSummary, format: Format) -> Resu
     match format {
         Format::Json => print_json(as_json(&name, summary)),
         Format::Raw | Format::Table => {
-            // Scripts read the raw format, so its keys never change.
-            let authentication = if format == Format::Raw { "users count" } else { "auth enabled" };
             let rows = [
                 ("file", name),
                 ("revision", summary.revision.to_string()),
                 ("compacted", summary.compacted_revision.max(0).to_string()),
                 ("keys", summary.keys.to_string()),
                 ("leases", summary.leases.to_string()),
-                (authentication, summary.has_users.to_string()),
+                ("auth enabled", summary.has_users.to_string()),
                 ("bytes", summary.bytes.to_string()),
                 ("hash", format!("{:016x}", summary.hash)),
             ];
@@ -119,7 +117,7 @@ fn as_json(file: &str, summary: &BackupSummary) -> Value {
         "compacted_revision": summary.compacted_revision.max(0),
         "keys": summary.keys,
         "leases": summary.leases,
-        "users_count": summary.has_users,
+        "auth_enabled": summary.has_users,
         "users_without_etcd_password": summary.users_without_etcd_password,
         "bytes": summary.bytes,
         "hash": format!("{:016x}", summary.hash),

@@ -69,7 +69,6 @@ Example:
     Cancel(CancelArguments),
     /// Delete the record of a finished transaction; automatic after a week
     #[command(after_help = "Example:\n  althing txn delete order-17 --engine sqlite:txn.db")]
-    #[command(alias = "forget")]
     Delete(IdArguments),
     /// List prepared (in-doubt) transactions in databases
     Orphans(OrphansArguments),

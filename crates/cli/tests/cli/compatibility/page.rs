@@ -43,16 +43,16 @@ differences remain:
 |---|---|
 | An added member is a learner until it has caught up. | It cannot cost the quorum. |
 | `member add` works while a member is down. | The same. |
-| NOSPACE also clears by itself when there is room. | Earlier versions do that. |
+| NOSPACE also clears by itself when there is room. | Nobody must be paged for it. |
 | A full store can take a transaction that leaves fewer keys. | A queue can be purged. |
 | A wiped member cannot found a cluster beside its peers with a new token. | It looks like a loss. |
 | A restore for another name does not start beside peers. | It would split the cluster. |
 | A restore gives new IDs, `--force-new-cluster` a new cluster ID. | Old members must stay out. |
 | A snapshot has the storage version 3.6.0. | etcd 3.6 refuses a later one. |
-| Members can change in a cluster's first seconds. | Earlier versions allow that. |
-| Members and lease IDs are listed without the right. | The same. |
+| Members can change in a cluster's first seconds. | A script can grow a new cluster at once. |
+| Members and lease IDs are listed without the right. | Clients list members before they log in. |
 | There is no `member/snap/db` for `etcdutl defrag` or a copy. | The store is in memory. |
-| The log is text unless you ask for JSON. | Earlier versions do that. |
+| The log is text unless you ask for JSON. | People read it in a terminal. |
 
 ## Transports
 

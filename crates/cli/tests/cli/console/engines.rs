@@ -83,13 +83,13 @@ fn a_broker_lists_its_dead_only_on_request() {
     assert!(!listed.contains("data-next-ms") && listed.contains("id=first"), "{listed}");
     assert!(!listed.contains("verb=cancel") && !listed.contains("Pause the queue"));
     assert_eq!(console.post("verb=replay&name=mail&id=first").status, 303);
-    assert_eq!(run(&engine, "queue dead mail"), "");
+    assert_eq!(run(&engine, "queue failed mail"), "");
 }
 
 #[test]
 fn a_development_cluster_has_a_console() {
     let mut command = althing();
-    command.args(["dev", "--tls", "--ports", "random", "-o", "json"]);
+    command.args(["server", "dev", "--tls", "--ports", "random", "-o", "json"]);
     let process = parking_lot::Mutex::new(Background::of(command));
     let url = process.lock().json()["console"].as_str().expect("it prints the address").to_owned();
     let (listen, token) = url["http://".len()..].split_once("/?token=").expect("it has a token");

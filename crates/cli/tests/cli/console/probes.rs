@@ -244,16 +244,3 @@ async fn a_monitoring_login_sees_a_forgotten_transaction() {
         format!("postgres://looker:pw@{}", stage.engine.split_once('@').expect("a user").1);
     stage.diagnoses("", &[("writes_blocked", "engine", "holds RowShareLock")]);
 }
-
-#[tokio::test]
-#[cfg(feature = "servers")]
-#[ignore = "needs redis"]
-async fn a_login_without_hscan_sees_the_first_retries() {
-    let setup = RedisSetup::redis().expect("it is installed");
-    let redis = setup.single();
-    let stage = Stage::new(&redis.url()).await;
-    stage.run("seq 120 | althing queue send a --lines");
-    stage.run("althing queue run a --backoff 1h --wait 2s -- false");
-    setup.command(&redis.addresses()[0], &["acl", "setuser", "default", "-hscan"]);
-    stage.diagnoses("", &[("queue_failing", "a", "exit status: 1")]);
-}

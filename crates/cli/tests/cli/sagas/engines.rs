@@ -5,7 +5,7 @@ use std::time::Duration;
 use althing::outbox::Outbox;
 use althing::services::{Action, Census, Coordinator, Operation, Repair};
 use althing::work::Worker;
-use althing::{Althing, ErrorKind, Page};
+use althing::{Althing, ErrorKind};
 use althing_conformance::{connect, servers};
 use futures_util::future::try_join_all;
 use tokio_postgres::NoTls;
@@ -74,8 +74,6 @@ async fn sagas_run_once_and_expire(url: &str) {
         assert!(client.forget(id).await.expect("it has ended"));
     }
     client.start("00", other()).await.expect("the ID is free");
-    let page = client.list_ids(&Page::new("", 2)).await.expect("a response");
-    assert_eq!(Vec::from_iter(page.iter().map(|it| &it.0)), ["00", "02"]);
     assert_eq!(client.list().await.expect("a response").len(), SAGAS - 1);
 
     workers.iter().for_each(Worker::stop);

@@ -10,6 +10,7 @@ use althing::engine::{
 };
 use althing::services::{Coordinator, Saga, Step};
 use althing::{Althing, Error, ErrorKind};
+use futures_util::future::BoxFuture;
 
 use crate::sagas::Service;
 
@@ -83,8 +84,12 @@ impl Entries for Faulty {
         written
     }
 
-    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
-        self.inner.engine().altered(prefix, known).await
+    fn wait_changed<'a>(
+        &'a self,
+        prefix: &'a str,
+        known: &'a [Entry],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.inner.engine().wait_changed(prefix, known).await })
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
@@ -116,31 +121,42 @@ impl WaitQueues for Faulty {
         self.inner.engine().enter(claim).await
     }
 
-    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        self.inner.engine().look(claim).await
+    fn position<'a>(
+        &'a self,
+        claim: &'a Claim,
+    ) -> BoxFuture<'a, Result<Option<QueuePosition>, Error>> {
+        Box::pin(async move { self.inner.engine().position(claim).await })
     }
 
-    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error> {
-        self.inner.engine().gone(line, places).await
+    fn wait_removed<'a>(
+        &'a self,
+        line: &'a Resource,
+        places: &'a [Token],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.inner.engine().wait_removed(line, places).await })
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
         self.inner.engine().leave(claim).await
     }
 
-    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        self.inner.engine().say(claim, payload).await
+    fn set_payload<'a>(
+        &'a self,
+        claim: &'a Claim,
+        payload: &'a [u8],
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { self.inner.engine().set_payload(claim, payload).await })
     }
 
-    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error> {
-        self.inner.engine().places(line).await
+    fn members<'a>(&'a self, line: &'a Resource) -> BoxFuture<'a, Result<Vec<Member>, Error>> {
+        Box::pin(async move { self.inner.engine().members(line).await })
     }
 
     async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error> {
         self.inner.engine().changed(line, known).await
     }
 
-    async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        self.inner.engine().lines().await
+    fn resources(&self) -> BoxFuture<'_, Result<Vec<Resource>, Error>> {
+        Box::pin(async move { self.inner.engine().resources().await })
     }
 }

@@ -86,7 +86,7 @@ impl System {
             }
             Backend::Etcd { node, .. } => node.start(),
         }
-        wait_until("it becomes ready", || code(&self.run(&["status"])) == Some(0));
+        wait_until("it becomes ready", || code(&self.run(&["server", "status"])) == Some(0));
     }
 
     /// Runs a command against this server and waits for its exit.

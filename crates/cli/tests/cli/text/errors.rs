@@ -23,18 +23,18 @@ fn no_error_repeats_a_secret() {
         &[URL][..],
         &["lock", "job", URL],
         &["lock", "job", "postgres://127.0.0.1:1/db?password=hunter2"],
-        &["status", "--endpoints", URL],
-        &["status", "--user", "ann:hunter2"],
-        &["status", "--key", KEY],
-        &["status", &format!("--cacert={KEY}")],
-        &["member", "add", "n2", "--peer", "ann:hunter2@127.0.0.1:1"],
-        &["user", "add", "ann", "hunter2"],
+        &["server", "status", "--endpoints", URL],
+        &["server", "status", "--user", "ann:hunter2"],
+        &["server", "status", "--key", KEY],
+        &["server", "status", &format!("--cacert={KEY}")],
+        &["server", "member", "add", "n2", "--peer", "ann:hunter2@127.0.0.1:1"],
+        &["server", "user", "add", "ann", "hunter2"],
         &["serve", "--check", "--auth-token", "jwt,secret=hunter2"],
     ] {
         check(&shell, arguments);
     }
-    check(&Shell::new().with("ALTHING_TIMEOUT", URL), &["status"]);
-    check(&Shell::new().with("ALTHING_CACERT", KEY), &["status"]);
+    check(&Shell::new().with("ALTHING_TIMEOUT", URL), &["server", "status"]);
+    check(&Shell::new().with("ALTHING_CACERT", KEY), &["server", "status"]);
     for text in [format!("join = '{URL}'"), format!("join = {URL}"), format!("crl = {KEY:?}")] {
         check(shell.save(text), &["serve", "--check", "--config", "file"]);
     }
@@ -49,14 +49,14 @@ fn only_the_output_option_makes_a_usage_error_json() {
     let shell = Shell::new();
     shell.reports(&["kv", "get", "json", "--wrong"], 2, "error: ");
     shell.reports(&["lock", "job", "--wrong", "--", "true", "-o", "json"], 2, "error: ");
-    shell.reports(&["status", "--wrong", "--output=json"], 2, "\"code\":2");
-    shell.with("ALTHING_OUTPUT", "json").reports(&["status", "--wrong"], 2, "\"code\":2");
+    shell.reports(&["server", "status", "--wrong", "--output=json"], 2, "\"code\":2");
+    shell.with("ALTHING_OUTPUT", "json").reports(&["server", "status", "--wrong"], 2, "\"code\":2");
 }
 
 #[test]
 fn a_command_of_etcdctl_gets_its_equivalent() {
     Shell::new().reports(&["del", "k"], 2, "`althing kv delete`");
-    Shell::new().reports(&["lease", "get"], 2, "`althing lease show`");
+    Shell::new().reports(&["server", "lease", "get"], 2, "`althing server lease show`");
 }
 
 #[test]
@@ -84,13 +84,13 @@ fn a_port_of_the_wrong_kind_is_named() {
 fn errors_about_users_name_the_user_and_the_key() {
     let cluster = Cluster::start(1, &[]);
     let shell = Shell::of(&cluster).with("ALTHING_PASSWORD", "pass").with("ALTHING_TIMEOUT", "1m");
-    shell.reports(&["user", "get", "ann"], 3, "there is no user `ann`");
-    shell.reports(&["role", "delete", "cook"], 3, "there is no role `cook`");
-    shell.reports(&["user", "add", "", "--no-password"], 2, "name is empty");
-    shell.save("pass").prints(&["user", "add", "ann", "--new-password-file", "file"]);
-    shell.prints(&["user", "add", "root", "--no-password"]);
-    shell.prints(&["user", "grant-role", "root", "root"]);
-    shell.prints(&["auth", "enable"]);
+    shell.reports(&["server", "user", "get", "ann"], 3, "there is no user `ann`");
+    shell.reports(&["server", "role", "delete", "cook"], 3, "there is no role `cook`");
+    shell.reports(&["server", "user", "add", "", "--no-password"], 2, "name is empty");
+    shell.save("pass").prints(&["server", "user", "add", "ann", "--new-password-file", "file"]);
+    shell.prints(&["server", "user", "add", "root", "--no-password"]);
+    shell.prints(&["server", "user", "grant-role", "root", "root"]);
+    shell.prints(&["server", "auth", "enable"]);
     shell.reports(&["kv", "get", "k"], 8, "authentication required");
     shell.reports(&["kv", "get", "k", "--user", "bob"], 8, "wrong user name or password");
     shell.reports(&["kv", "put", "k", "v", "--user", "ann"], 8, "denied: ann may not write `k`");
@@ -98,6 +98,10 @@ fn errors_about_users_name_the_user_and_the_key() {
 
 #[test]
 fn a_missing_file_or_folder_is_named_once() {
-    Shell::new().reports(&["snapshot", "status", "absent"], 1, "cause: No such file");
-    Shell::new().reports(&["snapshot", "save", "absent/a"], 1, "the folder absent does not exist");
+    Shell::new().reports(&["server", "snapshot", "status", "absent"], 1, "cause: No such file");
+    Shell::new().reports(
+        &["server", "snapshot", "save", "absent/a"],
+        1,
+        "the folder absent does not exist",
+    );
 }

@@ -17,13 +17,13 @@ fn stored_text_is_escaped_in_tables_and_json() {
     shell.save(json!({ "steps": [{ "do": url, "undo": url }] }).to_string());
     shell.prints(&["txn", "submit", "trip", "file"]);
     let shown = |arguments: &[&str], format| shell.prints(&[arguments, &["-o", format]].concat());
-    assert!(shown(&["user", "add", HOSTILE, "--no-password"], "table").contains(ESCAPED));
-    assert!(shown(&["role", "add", HOSTILE], "table").contains(ESCAPED));
+    assert!(shown(&["server", "user", "add", HOSTILE, "--no-password"], "table").contains(ESCAPED));
+    assert!(shown(&["server", "role", "add", HOSTILE], "table").contains(ESCAPED));
     for arguments in [
-        &["user", "list"][..],
-        &["role", "list"],
+        &["server", "user", "list"][..],
+        &["server", "role", "list"],
         &["kv", "get", HOSTILE],
-        &["watch", HOSTILE, "--revision", "1", "--events", "1"],
+        &["kv", "watch", HOSTILE, "--revision", "1", "--events", "1"],
         &["txn", "show", "trip"],
         &["serve", "--check", "--data", HOSTILE],
     ] {
@@ -31,17 +31,18 @@ fn stored_text_is_escaped_in_tables_and_json() {
         let json = shown(arguments, "json");
         assert!(json.trim_end().bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{json:?}");
     }
-    let users: Value = serde_json::from_str(&shown(&["user", "list"], "json")).expect("JSON");
+    let users: Value =
+        serde_json::from_str(&shown(&["server", "user", "list"], "json")).expect("JSON");
     assert_eq!(users["users"][0], HOSTILE);
-    assert_eq!(shown(&["user", "list"], "raw").lines().count(), 1);
+    assert_eq!(shown(&["server", "user", "list"], "raw").lines().count(), 1);
 }
 
 #[test]
 fn arguments_are_escaped_in_errors() {
     let shell = Shell::new();
-    shell.reports(&["snapshot", "status", HOSTILE], 1, ESCAPED);
+    shell.reports(&["server", "snapshot", "status", HOSTILE], 1, ESCAPED);
     shell.reports(&[HOSTILE], 2, ESCAPED);
-    shell.reports(&["status", "--timeout", HOSTILE], 2, ESCAPED);
+    shell.reports(&["server", "status", "--timeout", HOSTILE], 2, ESCAPED);
 }
 
 #[test]
@@ -51,6 +52,6 @@ fn commands_to_paste_are_quoted() {
     shell.reports(&["kv", "get", "o'clock"], 3, r"'o'\''clock'");
     shell.reports(&["kv", "get", "a\nb"], 3, r"$'a\nb'");
     let peer = format!("127.0.0.1:{}", free_port());
-    let added = shell.prints(&["member", "add", "a&b", "--peer", &peer]);
+    let added = shell.prints(&["server", "member", "add", "a&b", "--peer", &peer]);
     assert!(added.contains("--name 'a&b' --data 'a&b.althing'"), "{added}");
 }

@@ -40,17 +40,34 @@ fn ambiguous_transactions_are_refused() {
 }
 
 #[test]
-fn utf16_is_named() {
+fn utf16_with_a_mark_works_like_utf8() {
+    let shell = Shell::new().with("ALTHING_ENGINE", "sqlite:store.db");
+    let save = |text: &str| {
+        let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        shell.save(Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes)))
+    };
+
+    assert_eq!(save("é\n中\n").prints(&["run", "-k", "echo", "::::", "file"]), "é\n中\n");
+    let row = ["run", "--csv", "--header", ":", "echo", "{b}", "::::", "file"];
+    assert_eq!(save("a,b\n1,é\n").prints(&row), "é\n");
+    let checked =
+        save("30 2 * * * echo é\n").prints(&["cron", "n", "--file", "file", "--next", "1"]);
+    assert!(checked.contains("echo é"), "{checked}");
+    save("# A node\nname = 'blue'\n").prints(&["serve", "--check", "--config", "file"]);
+}
+
+#[test]
+fn an_encoding_without_a_mark_is_named() {
     let shell = Shell::new();
-    shell.save(b"\xff\xfea\0\n\0");
+    shell.save(b"a\0\n\0");
     for (arguments, code) in [
         (&["kv", "txn", "file"][..], 1),
         (&["txn", "submit", "trip", "file"], 1),
-        (&["status", "--user", "ann", "--password-file", "file"], 2),
-        (&["status", "--cacert", "file"], 2),
+        (&["server", "status", "--user", "ann", "--password-file", "file"], 2),
+        (&["server", "status", "--cacert", "file"], 2),
         (&["serve", "--check", "--config", "file"], 2),
     ] {
-        shell.reports(arguments, code, "UTF-16; save it as UTF-8");
+        shell.reports(arguments, code, "unknown encoding; save it as ");
     }
 }
 
@@ -60,16 +77,21 @@ fn a_password_excludes_the_bom_and_the_line_end() {
     let file = shell.save("\u{feff} pass \r\n").folder.path().join("file");
     let cluster = Cluster::start(1, &["--root-password-file", file.to_str().expect("text")]);
     let endpoints = cluster.endpoints();
-    let users = shell.prints(&["user", "list", "--endpoints", &endpoints, "--timeout", "1m"]);
+    let users =
+        shell.prints(&["server", "user", "list", "--endpoints", &endpoints, "--timeout", "1m"]);
     assert_eq!(users, "root\n");
 }
 
 #[test]
 fn pem_files_may_have_a_bom_and_an_encrypted_key_is_named() {
     let shell = Shell::new();
-    shell.prints(&["certificate", "authority", "--folder", "."]);
+    shell.prints(&["server", "certificate", "authority", "--folder", "."]);
     let pem = std::fs::read_to_string(shell.folder.path().join("ca.crt")).expect("readable");
-    shell.save(format!("\u{feff}{pem}")).reports(&["status", "--cacert", "file"], 5, "reach");
+    shell.save(format!("\u{feff}{pem}")).reports(
+        &["server", "status", "--cacert", "file"],
+        5,
+        "reach",
+    );
     shell.save(pem.replace("CERTIFICATE", "ENCRYPTED PRIVATE KEY"));
-    shell.reports(&["status", "--cert", "ca.crt", "--key", "file"], 2, "is encrypted");
+    shell.reports(&["server", "status", "--cert", "ca.crt", "--key", "file"], 2, "is encrypted");
 }

@@ -25,7 +25,7 @@ fn a_name_can_begin_with_a_dash() {
         assert_eq!(shell.prints(&line.split(' ').collect::<Vec<_>>()), expected);
     }
     shell.prints(&["kv", "put", "--", "-k", "v"]);
-    assert_eq!(shell.prints(&["watch", "--rev=1", "--events=1", "--", "-k"]), "PUT\n-k\nv\n");
+    assert_eq!(shell.prints(&["kv", "watch", "--rev=1", "--events=1", "--", "-k"]), "PUT\n-k\nv\n");
     shell.reports(&["elect", "--leader", "--", "-a"], 3, "`-a`");
     shell.reports(&["lock", "--", "true"], 2, "<NAME>");
     shell.reports(&["lock", "--no-wiat", "--", "true"], 2, "--no-wiat");

@@ -41,7 +41,7 @@ fn a_bom_is_not_part_of_the_first_key() {
     let shell = Shell::new();
     shell.save("a");
     assert_eq!(shell.feed(&OWNER, "\u{feff}k\n".as_bytes()).stdout, b"k a\n");
-    assert_eq!(shell.feed(&OWNER, b"\xff\xfek\0\n\0").status.code(), Some(2));
+    assert_eq!(shell.feed(&OWNER, b"\xff\xfek\0\n\0").stdout, b"k a\n");
 }
 
 #[test]

@@ -28,7 +28,16 @@ fn units_and_keywords_are_read_in_their_usual_forms() {
     }
     let shell = shell.with("ALTHING_OUTPUT", "JSON\r").with("ALTHING_TIMEOUT", "5s\r");
     assert!(shell.prints(&["ring", "plan", "--nodes", "a", "--keys", "1_000"]).starts_with('{'));
-    shell.prints(&["sim", "--seeds", "1 .. 1", "--protocol", "Paxos", "--faults", "Loss, pause,"]);
+    shell.prints(&[
+        "server",
+        "sim",
+        "--seeds",
+        "1 .. 1",
+        "--consensus",
+        "Paxos",
+        "--faults",
+        "Loss, pause,",
+    ]);
 }
 
 #[test]
@@ -78,8 +87,12 @@ fn ambiguous_settings_are_refused() {
         shell.save(text).reports(&check, 2, reason);
     }
     shell.save("").reports(&check, 0, "contains no settings");
-    shell.reports(&["member", "add", "n 2", "--peer", "127.0.0.1:1"], 2, "without spaces");
-    shell.reports(&["status", "--endpoints", "redis://127.0.0.1:1"], 2, "--engine URL");
+    shell.reports(
+        &["server", "member", "add", "n 2", "--peer", "127.0.0.1:1"],
+        2,
+        "without spaces",
+    );
+    shell.reports(&["server", "status", "--endpoints", "redis://127.0.0.1:1"], 2, "--engine URL");
 }
 
 #[test]

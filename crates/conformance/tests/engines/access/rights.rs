@@ -5,8 +5,9 @@ use std::future::IntoFuture as _;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use althing::Althing;
 use althing::engine::Kind;
-use althing::{Althing, Write};
+use althing::kv::Write;
 use althing_conformance::retry;
 use althing_conformance::{Deployment, Proxy, TEST_TIMEOUT, connect, servers};
 use althing_testbed::{clean_command, program};

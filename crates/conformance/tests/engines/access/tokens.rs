@@ -1,6 +1,5 @@
-//! Tokens of the SQL engines after a logical restore, and the migration that makes them grow.
+//! Tokens of the SQL engines after a logical restore.
 
-use althing::schema::{Dialect, Migration, Part, Series};
 use althing::{Althing, Token};
 use althing_conformance::{Deployment, connect, servers};
 
@@ -15,12 +14,7 @@ async fn draw(althing: &Althing) -> Token {
 #[ignore = "needs postgres"]
 async fn tokens_grow_after_a_logical_upgrade_of_postgres() {
     let server = servers::postgres().expect("it is installed");
-    let released = include_str!("released/postgres_locks_5.sql");
-    let user = "CREATE ROLE app LOGIN; GRANT USAGE ON althing_numbers TO app;
-        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO app;
-        ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC";
-    administer(&server, &(released.replace("{prefix}", "althing") + user)).await;
-    upgrade_and_forget(&server, "ALTER SEQUENCE althing_numbers RESTART").await;
+    forget(&server, "ALTER SEQUENCE althing_numbers RESTART").await;
 
     let url = format!("{}?mode=advisory", server.url());
     let before = draw(&connect(&url).await).await;
@@ -36,35 +30,18 @@ async fn tokens_grow_after_a_logical_upgrade_of_postgres() {
 #[ignore = "needs mariadb"]
 async fn tokens_grow_after_a_dump_of_only_the_schema_of_mariadb() {
     let server = servers::mysql().expect("it is installed");
-    let user = "CREATE USER app; GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON app.* TO app";
-    administer(&server, user).await;
-    let statements = include_str!("released/mysql_locks_2.sql");
-    let migrations = vec![Migration { version: 2, statements }];
-    let released = Series { dialect: Dialect::MySql, part: Part::Locks, migrations };
-    released.run(&mut server.url().parse().expect("a URL")).await.expect("it is installed");
-    upgrade_and_forget(&server, "DELETE FROM althing_numbers").await;
+    forget(&server, "DELETE FROM althing_numbers").await;
 }
 
-/// Starts on the released tables, with the user `app`, who may not migrate.
-async fn upgrade_and_forget(server: &Deployment, forget_numbers: &str) {
-    let limited = server.url().replace("postgres@", "app@").replace("root@", "app@");
-    let older = connect(&limited).await;
-    assert_eq!(older.guarantees().weaknesses[0].word, "old-routines");
-    let held = older.lock("held").acquire().await.expect("the lock is free");
-    let mut tokens = vec![draw(&older).await];
-
-    connect(&server.url()).await;
-    let newer = connect(&limited).await;
-    assert_eq!(newer.guarantees().weaknesses, []);
-    tokens.push(draw(&newer).await);
-    tokens.push(draw(&older).await);
-    let revision = newer.kv().put("key", "").await.expect("a write");
+async fn forget(server: &Deployment, forget_numbers: &str) {
+    let althing = connect(&server.url()).await;
+    let mut tokens = vec![draw(&althing).await];
+    let revision = althing.kv().put("key", "").await.expect("a write");
     administer(server, forget_numbers).await;
-    tokens.push(draw(&newer).await);
+    tokens.push(draw(&althing).await);
     assert!(tokens.is_sorted_by(|earlier, later| earlier < later), "{tokens:?}");
     administer(server, forget_numbers).await;
-    assert!(newer.kv().put("key", "").await.expect("a write") > revision);
-    held.release().await.expect("the lock outlasts the migration");
+    assert!(althing.kv().put("key", "").await.expect("a write") > revision);
 }
 
 #[tokio::test]

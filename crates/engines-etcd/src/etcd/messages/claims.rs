@@ -52,10 +52,8 @@ impl Holdings {
         vec![get_prefix(&keys.at("consumer/")), keys_under(&keys.at("held/"))]
     }
 
-    /// Without the second read, it has no claims.
     pub(super) fn decode(found: &[RangeResponse]) -> Result<Self, Error> {
-        let held = found.get(1).into_iter().flat_map(|response| &response.kvs);
-        let claims = held.map(|pair| Claim::decode(&pair.key));
+        let claims = found[1].kvs.iter().map(|pair| Claim::decode(&pair.key));
         Ok(Self { claims: claims.collect::<Result<_, _>>()?, live: live_consumers(&found[0]) })
     }
 

@@ -130,10 +130,6 @@ impl Subscription for Consumer {
         Some(Box::pin(changes.wait(group, poll, options.running_max.is_some())))
     }
 
-    fn checks_pace(&self) -> bool {
-        true
-    }
-
     fn next_turn(&self) -> Option<Duration> {
         *self.shared.next_turn.lock()
     }
@@ -186,8 +182,6 @@ impl Subscription for Consumer {
         {
             return;
         }
-        if lease.revoke().await {
-            let _ = group.give_back().await;
-        }
+        lease.revoke().await;
     }
 }

@@ -107,7 +107,7 @@ impl<'a> NewResults<'a> {
         let end = first + change.room_for_copies(self.bytes).min(branches) as i64;
         change.require(version_is_below(&key, end));
         for version in first..end {
-            // It lies between the revisions of the key, as a number of an older consumer would.
+            // It starts at the creation of the key, and so follows all numbers of format 1.
             let number = (completions.create_revision + version - 1).unsigned_abs() << 7;
             let mut copy = Change::default();
             for (completion, (stored, result, lease)) in (number..).zip(&self.results) {
@@ -145,7 +145,7 @@ fn decode(value: &[u8]) -> Result<(&[u8], Option<Vec<u8>>), Error> {
     Ok((message, (has_result == 1).then(|| result.to_vec())))
 }
 
-/// The result of a dead message. An older client has stored none.
+/// The result of a dead message. A message can lack one.
 pub(super) struct DeadResult {
     index: Index,
     pub(super) result: Option<Vec<u8>>,

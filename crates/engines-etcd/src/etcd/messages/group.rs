@@ -12,7 +12,8 @@ use althing_etcd_client::Retry;
 use futures_util::future::try_join_all;
 
 use super::head::Head;
-use super::layout::{Keys, Stored, Tail, text_of_key};
+use super::layout::{Keys, Stored, Tail, numbers, text_of_key};
+use super::migration::FORMAT;
 use super::totals::tallied;
 use crate::etcd::keys::prefix_end;
 use crate::etcd::store::{
@@ -106,9 +107,6 @@ impl Change {
     pub(super) fn set_head(&mut self, keys: &Keys, head: &Head) {
         self.conditions.push(mod_revision_is(&keys.at("head"), head.revision));
         self.put(&keys.at("head"), head.encode().as_bytes());
-        if head.has_segments {
-            self.delete_prefix(&keys.at("claims/"));
-        }
     }
 
     /// Writes the tail, if it is still the one that was read.
@@ -191,16 +189,26 @@ impl Group {
     ) -> Result<Option<(Head, Tail, Vec<RangeResponse>)>, Error> {
         let keys = &self.keys;
         let mut reads = vec![get_key(&keys.at("head")), get_key(&keys.tail)];
-        reads.extend(["claims/", "tally/"].map(|part| get_prefix(&keys.at(part))));
-        let (mut ends, read_at) = self.read_at_once([reads, more].concat()).await?;
-        let more = ends.split_off(4);
-        let (Some(head), Some(tail)) = (ends[0].kvs.first(), ends[1].kvs.first()) else {
-            return Ok(None);
-        };
+        reads.extend([get_key(&keys.at("format")), get_prefix(&keys.at("tally/"))]);
+        reads.extend(more);
 
-        let tallied = tallied(&ends[3].kvs)?;
-        let head = Head { tallied, read_at, ..Head::decode(head, &ends[2].kvs)? };
-        Ok(Some((head, Tail::decode(&tail.value, tail.mod_revision)?, more)))
+        let mut conflicts = Conflicts::default();
+        loop {
+            let (mut ends, read_at) = self.read_at_once(reads.clone()).await?;
+            let more = ends.split_off(4);
+            let (Some(head), Some(tail)) = (ends[0].kvs.first(), ends[1].kvs.first()) else {
+                return Ok(None);
+            };
+
+            if let Some(format) = ends[2].kvs.first() {
+                FORMAT.check(keys.name(), numbers::<1>(&format.value)?[0] as u32)?;
+                if let Some(head) = Head::decode(&head.value, head.mod_revision)? {
+                    let head = Head { tallied: tallied(&ends[3].kvs)?, read_at, ..head };
+                    return Ok(Some((head, Tail::decode(&tail.value, tail.mod_revision)?, more)));
+                }
+            }
+            Box::pin(self.migrate_some(&mut conflicts)).await?;
+        }
     }
 
     /// Returns those of `keys` that have an unfinished message.

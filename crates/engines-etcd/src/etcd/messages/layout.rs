@@ -4,10 +4,10 @@
 //! |---|---|
 //! | `\u{1}queues/QUEUE/GROUP` | [`Tail`] |
 //! | `\u{1}queue/QUEUE/GROUP/head` | [`Head`](super::head::Head) |
-//! | `…/claims/NUMBER` | a segment of an older consumer's [journal](super::head) |
+//! | `…/format` | the number of the [format](super::migration) |
 //! | `…/waiting/`[`Slot`] | a [`Stored`] message that no earlier one blocks |
 //! | `…/held/POSITION/OWNER.TOKEN/`[`Slot`] | such a message with a [claim](super::claims) |
-//! | `…/active/KEY` | the [`Slot`] of the key's offered message; older clients do not set it |
+//! | `…/active/KEY` | the [`Slot`] of the key's offered message |
 //! | `…/blocked/KEY\nPOSITION` | a message behind that one |
 //! | `…/dead/POSITION` | a dead message |
 //! | `…/done-result/POSITION/…`, `…/dead-result/POSITION/…` | a [result](super::finished) |
@@ -32,7 +32,7 @@ use althing_etcd_api::mvccpb::KeyValue;
 /// The states in which an ID is known.
 pub(super) const ID_STATES: [&str; 3] = ["unfinished", "dead", "done"];
 
-/// The bit that marks `due_ms` as a time of death. Older clients leave the last due time there.
+/// The bit that marks `due_ms` as a time of death. Without it, that is the last due time.
 pub(super) const DIED: u64 = 1 << 62;
 
 /// The keys of one group.
@@ -43,6 +43,11 @@ pub(super) struct Keys {
 }
 
 impl Keys {
+    /// Returns `QUEUE/GROUP`.
+    pub(super) fn name(&self) -> &str {
+        self.tail.rsplit("\u{1}queues/").next().unwrap_or_default()
+    }
+
     pub(super) fn new(prefix: &str, name: &GroupName) -> Self {
         Self {
             tail: format!("{}{name}", tails(prefix)),

@@ -55,10 +55,12 @@ impl ConsumerLease {
         Ok(id)
     }
 
-    /// Returns whether it has ended a lease. After a failure, that expires by itself.
-    pub(super) async fn revoke(&self) -> bool {
+    /// After a failure, the lease expires by itself.
+    pub(super) async fn revoke(&self) {
         let (id, _) = std::mem::take(&mut *self.current.lock());
-        id != 0 && self.leases.revoke(id).await.is_ok()
+        if id != 0 {
+            let _ = self.leases.revoke(id).await;
+        }
     }
 }
 

@@ -16,6 +16,7 @@ mod head;
 mod joining;
 mod layout;
 mod lease;
+mod migration;
 mod operating;
 mod pacing;
 mod replacing;
@@ -38,7 +39,7 @@ use althing_etcd_client::Retry;
 use althing_macros::prove_send_once;
 use async_trait::async_trait;
 
-use self::claims::{Holdings, live_consumers};
+use self::claims::Holdings;
 use self::consumer::Consumer;
 use self::finished::DEAD_PREFIXES;
 use self::group::{Change, Conflicts, Group, between};
@@ -104,10 +105,16 @@ impl MessageQueues for Queues {
 
     async fn create_group(&self, name: &GroupName) -> Result<(), Error> {
         let keys = Keys::new(&self.prefix, name);
-        let tail = put(&keys.tail, Tail::default().encode().as_bytes(), 0);
-        let head = put(&keys.at("head"), Head::default().encode().as_bytes(), 0);
+        let mut change = Change::default();
+        change.put(&keys.tail, Tail::default().encode().as_bytes());
+        change.put(&keys.at("head"), Head::default().encode().as_bytes());
+        change.mark_format(&keys);
         let is_new = vec![create_revision_is(&keys.tail, 0)];
-        match self.store.transact(Retry::ByCaller, is_new, vec![tail, head], Vec::new()).await {
+        match self
+            .store
+            .transact(Retry::ByCaller, is_new, change.into_operations(), Vec::new())
+            .await
+        {
             // A full cluster refuses a transaction with a put even if its condition fails.
             Err(error) if error.is_full() => self.control(name).await?.map(drop).ok_or(error),
             result => result.map(drop),
@@ -179,7 +186,7 @@ impl MessageQueues for Queues {
         let now = now_ms();
         let keys = &group.keys;
         let reads = vec![
-            get_prefix(&keys.at("consumer/")),
+            count(get_prefix(&keys.at("consumer/"))),
             count(between(keys.due_from(now + 1), prefix_end(&keys.at("waiting/")), 0)),
             count(get_prefix(&keys.at("dead/"))),
             count(get_prefix(&keys.at("held/"))),
@@ -188,9 +195,7 @@ impl MessageQueues for Queues {
             RangeRequest { limit: 1, ..get_prefix(&keys.at("blocked/")) },
         ];
         let Some((head, tail, found)) = group.state(reads).await? else { return Ok(None) };
-        let live = live_consumers(&found[0]);
-        let listed = head.listed.values().filter(|it| live.contains(&it.claim.owner)).count();
-        let mut leased = listed as u64 + found[3].count.unsigned_abs();
+        let mut leased = found[3].count.unsigned_abs();
         if found[4].count > found[0].count {
             let holdings = Holdings::decode(&group.read(Holdings::reads(keys)).await?)?;
             let orphans = holdings.claims.iter().filter(|claim| !holdings.is_live(claim));
@@ -295,7 +300,6 @@ impl MessageQueues for Queues {
             let (count, prefixes): (_, &[&str]) = match what {
                 Purge::Dead => (dead, &["dead/", "id/dead/", DEAD_PREFIXES[0], DEAD_PREFIXES[1]]),
                 Purge::Unfinished => {
-                    head.listed.clear();
                     let count = tail.sent.saturating_sub(head.all_done() + head.purged + dead);
                     (count, &["waiting/", "held/", "active/", "blocked/", "id/unfinished/"])
                 }

@@ -1,6 +1,6 @@
 //! The administrative calls that inspect and control a group.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::{Duration, SystemTime};
 
 use althing_engine_api::Error;
@@ -14,7 +14,6 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_e
 use super::PAGE;
 use super::claims::{Claim, Holdings, live_consumers};
 use super::group::{Change, Conflicts, Group, between};
-use super::head::Head;
 use super::layout::{DIED, Slot, Stored, now_ms, numbers, text_of_key};
 use super::pacing::Brakes;
 use crate::etcd::keys::prefix_end;
@@ -58,7 +57,7 @@ impl Group {
         let mut ranges = match stage {
             Stage::Ready => vec![whole("held/"), due, whole("blocked/")],
             Stage::Delayed => vec![(keys.due_from(later_ms), whole("waiting/").1)],
-            Stage::Leased => vec![whole("held/"), whole("waiting/")],
+            Stage::Leased => vec![whole("held/")],
             Stage::Dead => vec![whole("dead/")],
         };
         if let Some(after) = after {
@@ -88,31 +87,22 @@ impl Group {
     ) -> Result<Vec<Peeked>, Error> {
         let keys = &self.keys;
         let is_in_held = start.starts_with(&keys.at("held/"));
-        let is_of_claims = stage == Stage::Leased || is_in_held;
         while start.as_bytes() < &end[..] {
-            let mut reads = Holdings::reads(keys);
-            reads.truncate(if is_in_held { 2 } else { 1 });
-            let Some((head, _, found)) = self.state(reads).await? else { break };
-            let holdings = Holdings::decode(&found)?;
-            let listed = head.listed.values().filter(|it| holdings.is_live(&it.claim));
-            let leased = BTreeSet::from_iter(listed.map(|it| keys.waiting(it.claim.slot)));
-
-            let (pairs, last): (Vec<_>, _) = if is_of_claims {
+            let (pairs, last): (Vec<_>, _) = if is_in_held {
+                let Some((_, _, found)) = self.state(Holdings::reads(keys)).await? else { break };
+                let holdings = Holdings::decode(&found)?;
                 let has_stage =
                     |claim: &&Claim| holdings.is_live(claim) == (stage == Stage::Leased);
                 let held = holdings.claims.iter().filter(has_stage).map(|claim| claim.key(keys));
-                let rest =
-                    held.chain(leased).filter(|key| *key >= start && key.as_bytes() < &end[..]);
-                let reads = Vec::from_iter(rest.take(limit));
+                let reads = Vec::from_iter(held.filter(|key| *key >= start).take(limit));
                 let found = self.first_of_each(Vec::from_iter(reads.iter().map(|it| get_key(it))));
                 (found.await?.into_iter().flatten().collect(), reads.last().cloned())
             } else {
-                let mut pairs = self.store.range(between(start, end.clone(), limit)).await?.kvs;
-                let last = pairs.last().map(text_of_key);
-                pairs.retain(|pair| !leased.contains(&text_of_key(pair)));
-                (pairs, last)
+                let page = vec![between(start, end.clone(), limit)];
+                let Some((_, _, mut found)) = self.state(page).await? else { break };
+                (found.remove(0).kvs, None)
             };
-            let peeked = pairs.iter().map(|pair| self.describe(pair, stage, &head));
+            let peeked = pairs.iter().map(|pair| self.describe(pair, stage));
             let page = peeked.collect::<Result<Vec<_>, Error>>()?;
             match last.filter(|_| page.is_empty()) {
                 Some(last) => start = last + "\0",
@@ -122,8 +112,8 @@ impl Group {
         Ok(Vec::new())
     }
 
-    fn describe(&self, pair: &KeyValue, stage: Stage, head: &Head) -> Result<Peeked, Error> {
-        let Stored { message, position, sent_ms, due_ms, attempts, reason, record } =
+    fn describe(&self, pair: &KeyValue, stage: Stage) -> Result<Peeked, Error> {
+        let Stored { message, sent_ms, due_ms, attempts, reason, record, .. } =
             Stored::decode(&pair.value)?;
         let time = match stage {
             Stage::Ready | Stage::Delayed => Some(due_ms.max(sent_ms)),
@@ -131,7 +121,6 @@ impl Group {
             Stage::Dead => (due_ms & DIED != 0).then_some(due_ms & !DIED),
         };
         let time = time.map(|it| SystemTime::UNIX_EPOCH + Duration::from_millis(it));
-        let attempts = head.listed.get(&position).map_or(attempts, |it| it.attempts);
         let cursor = percent_encode(&pair.key[self.keys.root.len()..], ESCAPED).to_string();
         let mut peeked = Peeked::new(cursor, message, attempts, time);
         peeked.is_blocked = peeked.cursor.starts_with("blocked/");
@@ -164,11 +153,7 @@ impl Group {
         });
         let reads = Vec::from_iter(fitting.map(|it| get_key(&keys.waiting(it))));
         let pairs = self.first_of_each(reads).await?;
-        pairs
-            .iter()
-            .flatten()
-            .map(|it| self.describe(it, Stage::Delayed, &Head::default()))
-            .collect()
+        pairs.iter().flatten().map(|it| self.describe(it, Stage::Delayed)).collect()
     }
 
     pub(super) async fn find(&self, id: &str) -> Result<Option<Found>, Error> {
@@ -176,16 +161,14 @@ impl Group {
         let mut conflicts = Conflicts::default();
         while let Some(key) = self.locate(id).await? {
             let reads = vec![get_key(&key), get_prefix(&keys.at("consumer/"))];
-            let Some((head, _, found)) = self.state(reads).await? else { break };
+            let Some((_, _, found)) = self.state(reads).await? else { break };
             let Some(pair) = found[0].kvs.first() else {
                 conflicts.pause().await?;
                 continue;
             };
             let stored = Stored::decode(&pair.value)?;
-            let claim = match key.starts_with(&keys.at("held/")) {
-                true => Some(Claim::decode(&pair.key)?),
-                false => head.listed.get(&stored.position).map(|listed| listed.claim),
-            };
+            let is_held = key.starts_with(&keys.at("held/"));
+            let claim = is_held.then(|| Claim::decode(&pair.key)).transpose()?;
             let stage = match claim {
                 _ if key.starts_with(&keys.at("dead/")) => Stage::Dead,
                 Some(claim) if live_consumers(&found[1]).contains(&claim.owner) => Stage::Leased,
@@ -194,7 +177,7 @@ impl Group {
                 }
                 _ => Stage::Ready,
             };
-            return Ok(Some(Found::Stored(stage, self.describe(pair, stage, &head)?.into())));
+            return Ok(Some(Found::Stored(stage, self.describe(pair, stage)?.into())));
         }
         let done = self.store.range(get_key_only(&keys.id("done", id))).await?;
         Ok(done.kvs.first().map(|_| Found::Done))
@@ -215,9 +198,7 @@ impl Group {
                     let stored = Stored::decode(&pair.value)?;
                     let key = keys.waiting(stored.slot());
                     let due_ms = now_ms();
-                    // A consumer whose clock is ahead can have claimed it.
-                    let is_free = !head.listed.contains_key(&stored.position);
-                    if key == text_of_key(pair) && stored.due_ms > due_ms && is_free {
+                    if key == text_of_key(pair) && stored.due_ms > due_ms {
                         change.require_unchanged(pair);
                         change.push(delete(&key));
                         change.offer(keys, &Stored { due_ms, ..stored });
@@ -274,7 +255,6 @@ impl Group {
                 let next = next.first().map(|it| Stored::decode(&it.value)).transpose()?;
                 change.unblock(keys, &freed, next);
             }
-            head.listed.remove(&stored.position);
             head.purged += 1;
             change.set_head(keys, &head);
             change.set_tail(keys, &tail);

@@ -8,7 +8,6 @@ use althing_etcd_api::etcdserverpb::RangeResponse;
 use althing_etcd_api::mvccpb::KeyValue;
 
 use super::group::{Change, Conflicts, Group, between};
-use super::head::Head;
 use super::layout::{Slot, Stored};
 use super::lease::RetentionLease;
 use crate::etcd::keys::prefix_end;
@@ -38,12 +37,11 @@ impl Group {
             earlier.iter().for_each(|it| change.push(delete(&keys.blocked(key, it.position))));
             // The offered message goes last, so that no replaced one is offered.
             if let Some(mut next) = next {
-                let offered = self.offered_before(own, &found[1], &head).await?;
+                let offered = self.offered_before(own, &found[1]).await?;
                 offered.iter().for_each(|pair| change.require_unchanged(pair));
                 let offered = offered.map(|pair| Stored::decode(&pair.value)).transpose()?;
                 let has_changed = continue_wait(&mut next, earlier.iter().chain(&offered), ids);
                 if let Some(offered) = offered {
-                    head.listed.remove(&offered.position);
                     change.push(delete(&keys.waiting(offered.slot())));
                     change.unblock(keys, key, Some(next));
                     earlier.push(offered);
@@ -96,12 +94,9 @@ impl Group {
         &self,
         position: u64,
         active: &RangeResponse,
-        head: &Head,
     ) -> Result<Option<KeyValue>, Error> {
-        let is_free =
-            |slot: &Slot| head.listed.get(&slot.position).is_none_or(|it| it.claim.owner == 0);
         let slot = active.kvs.first().and_then(|pair| Slot::decode(&pair.value).ok());
-        let Some(slot) = slot.filter(|it| it.position < position && is_free(it)) else {
+        let Some(slot) = slot.filter(|it| it.position < position) else {
             return Ok(None);
         };
         Ok(self.store.range(get_key(&self.keys.waiting(slot))).await?.kvs.pop())

@@ -15,7 +15,6 @@ use super::layout::{Keys, numbers};
 use super::pacing::Brakes;
 use crate::etcd::store::{get_key, get_prefix, none_written_since};
 
-/// Older clients fail on further numbers in the head, so these have a key of their own.
 const PURGES: &str = "purges";
 
 impl Group {

@@ -269,21 +269,6 @@ BEGIN
 END
 $$
 
--- Clients of version 2 call the next two procedures.
-
-CREATE PROCEDURE {prefix}_enter(
-  of_kind VARBINARY(16), of_name VARBINARY(512), of_claim VARBINARY(32), of_lease BIGINT,
-  shares BOOLEAN, permits BIGINT, waits BOOLEAN, says LONGBLOB
-) SQL SECURITY INVOKER
-  CALL {prefix}_enter_3(of_kind, of_name, of_claim, of_lease, shares, permits, waits, says)
-$$
-
-CREATE PROCEDURE {prefix}_write(
-  of_key VARBINARY(512), expected BIGINT, says LONGBLOB, lasts BIGINT
-) SQL SECURITY INVOKER
-  CALL {prefix}_write_3(of_key, expected, says, lasts)
-$$
-
 -- Marks this version of the schema as fully installed.
 CREATE PROCEDURE {prefix}_schema_2() SQL SECURITY INVOKER
 BEGIN

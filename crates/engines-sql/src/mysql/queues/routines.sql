@@ -517,9 +517,7 @@ taking: BEGIN
     LEAVE taking;
   END IF;
   IF turn > TIMESTAMPDIFF(MICROSECOND, '1970-01-01', moment) THEN
-    -- An older client passes no burst, and cannot read this row.
-    SELECT -1, 0, turn - TIMESTAMPDIFF(MICROSECOND, '1970-01-01', moment)
-      FROM DUAL WHERE burst IS NOT NULL;
+    SELECT -1, 0, turn - TIMESTAMPDIFF(MICROSECOND, '1970-01-01', moment);
     LEAVE taking;
   END IF;
   SELECT MAX(attempts) INTO most_attempts
@@ -963,8 +961,8 @@ BEGIN
 END
 $$
 
--- Lists delayed messages that have had an attempt, as {prefix}_queue_peek does. Older consumers do
--- not index their retries, so it also visits the first delayed messages.
+-- Lists delayed messages that have had an attempt, as {prefix}_queue_peek does. The retries from
+-- before version 4 are in no index, so it also visits the first delayed messages.
 CREATE PROCEDURE {prefix}_queue_retries_4(
   of_queue VARBINARY(80), of_name VARBINARY(80), unused BIGINT, wanted BIGINT
 ) SQL SECURITY INVOKER
@@ -1036,151 +1034,6 @@ BEGIN
   SET total = ROW_COUNT();
   COMMIT;
   SELECT total;
-END
-$$
-
--- Clients of versions 2 and 3 call the next eight procedures.
-
-CREATE PROCEDURE {prefix}_queue_control(of_queue VARBINARY(80), of_name VARBINARY(80))
-SQL SECURITY INVOKER
-  SELECT IFNULL(is_paused, 0), IFNULL(policy, '') FROM {prefix}_queue_groups
-    LEFT JOIN {prefix}_queue_controls ON group_id = id WHERE queue = of_queue AND name = of_name
-$$
-
-CREATE PROCEDURE {prefix}_queue_sweep() SQL SECURITY INVOKER
-  CALL {prefix}_queue_sweep_4()
-$$
-
-CREATE PROCEDURE {prefix}_queue_take(
-  of_queue VARBINARY(80), of_name VARBINARY(80), wanted BIGINT, lasts BIGINT, attempts_max BIGINT,
-  running_max BIGINT
-) SQL SECURITY INVOKER
-  CALL {prefix}_queue_take_4(of_queue, of_name, wanted, lasts, attempts_max, running_max, 0, NULL)
-$$
-
-CREATE PROCEDURE {prefix}_queue_counts_2(of_queue VARBINARY(80), of_name VARBINARY(80))
-SQL SECURITY INVOKER
-  CALL {prefix}_queue_counts_4(of_queue, of_name, 1 << 62)
-$$
-
-CREATE PROCEDURE {prefix}_queue_postpone(
-  of_queue VARBINARY(80), of_name VARBINARY(80), retention BIGINT, batch JSON, bytes LONGBLOB
-) SQL SECURITY INVOKER
-  CALL {prefix}_queue_retry(of_queue, of_name, retention, FALSE, batch, bytes)
-$$
-
-CREATE PROCEDURE {prefix}_queue_replace(
-  of_queue VARBINARY(80), retention BIGINT, batch JSON, bytes LONGBLOB
-) SQL SECURITY INVOKER
-  CALL {prefix}_queue_replace_4(of_queue, retention, batch, bytes)
-$$
-
-CREATE PROCEDURE {prefix}_queue_discard(
-  of_queue VARBINARY(80), of_name VARBINARY(80), batch JSON, bytes LONGBLOB
-) SQL SECURITY INVOKER
-  CALL {prefix}_queue_discard_4(of_queue, of_name, batch, bytes)
-$$
-
-CREATE PROCEDURE {prefix}_queue_retries(
-  of_queue VARBINARY(80), of_name VARBINARY(80), visited BIGINT, wanted BIGINT
-) SQL SECURITY INVOKER
-  CALL {prefix}_queue_retries_4(of_queue, of_name, visited, wanted)
-$$
-
--- Clients of version 1 call the next five procedures.
-
-CREATE PROCEDURE {prefix}_queue_send(
-  of_queue VARBINARY(80), repeated BIGINT, is_plain BOOLEAN, batch JSON, bytes LONGBLOB
-) SQL SECURITY INVOKER
-  CALL {prefix}_queue_send_2(of_queue, repeated, is_plain, batch, bytes)
-$$
-
-CREATE PROCEDURE {prefix}_queue_settle(
-  of_queue VARBINARY(80), of_name VARBINARY(80), retention BIGINT, batch JSON, bytes LONGBLOB
-) SQL SECURITY INVOKER
-  CALL {prefix}_queue_settle_2(of_queue, of_name, retention, batch, bytes)
-$$
-
-CREATE PROCEDURE {prefix}_queue_counts(of_queue VARBINARY(80), of_name VARBINARY(80))
-SQL SECURITY INVOKER
-  CALL {prefix}_queue_counts_2(of_queue, of_name)
-$$
-
--- Marks messages as dead if their lease has expired on their last attempt.
-CREATE PROCEDURE {prefix}_queue_bury(
-  of_queue VARBINARY(80), of_name VARBINARY(80), attempts_max BIGINT
-) SQL SECURITY INVOKER
-BEGIN
-  DECLARE why VARBINARY(255) DEFAULT '{expired_reason}';
-  DECLARE moment DATETIME(6) DEFAULT UTC_TIMESTAMP(6);
-  DECLARE of_group BIGINT;
-  DECLARE batch, held JSON;
-  CALL {prefix}_queue_lock(of_queue, of_name, of_group);
-  SELECT JSON_ARRAYAGG(JSON_ARRAY(position, token, 4, 0, 1, LENGTH(why), 0, 0)) INTO batch
-    FROM (SELECT position, token, attempts FROM {prefix}_queue_messages FORCE INDEX (by_due)
-           WHERE group_id = of_group AND state = 'leased' AND due <= moment
-           ORDER BY due, position LIMIT {rows_max}) oldest
-   WHERE attempts >= attempts_max;
-  CALL {prefix}_queue_end_2(of_group, 0, batch, why, held);
-  COMMIT;
-END
-$$
-
--- Leases expired messages or, if there are none, waiting ones.
-CREATE PROCEDURE {prefix}_queue_claim(
-  of_queue VARBINARY(80), of_name VARBINARY(80), wanted BIGINT, lasts BIGINT, attempts_max BIGINT
-) SQL SECURITY INVOKER
-BEGIN
-  DECLARE moment DATETIME(6) DEFAULT UTC_TIMESTAMP(6);
-  DECLARE of_group, most_attempts, picked_count, total, its_token BIGINT;
-  DECLARE picked JSON;
-  DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END;
-  SELECT id INTO of_group FROM {prefix}_queue_groups WHERE queue = of_queue AND name = of_name;
-  SELECT MAX(attempts) INTO most_attempts
-    FROM (SELECT attempts FROM {prefix}_queue_messages FORCE INDEX (by_due)
-           WHERE group_id = of_group AND state = 'leased' AND due <= moment
-           ORDER BY due, position LIMIT wanted) expired;
-  IF most_attempts >= attempts_max THEN
-    CALL {prefix}_queue_bury(of_queue, of_name, attempts_max);
-  END IF;
-  CALL {prefix}_queue_begin();
-  REPEAT
-    IF total > {bytes_max} THEN
-      SET wanted = GREATEST(1, picked_count * {bytes_max} DIV total);
-    END IF;
-    SET picked_count = 0;
-    IF most_attempts IS NOT NULL THEN
-      SELECT JSON_ARRAYAGG(position), COUNT(*), SUM(size), MAX(token)
-        INTO picked, picked_count, total, its_token
-        FROM (SELECT position, size, token FROM {prefix}_queue_messages FORCE INDEX (by_due)
-               WHERE group_id = of_group AND state = 'leased' AND due <= moment
-                 AND attempts < attempts_max
-               ORDER BY due, position LIMIT wanted FOR UPDATE SKIP LOCKED) oldest;
-    END IF;
-    IF picked_count = 0 THEN
-      SELECT JSON_ARRAYAGG(position), COUNT(*), SUM(size), MAX(token)
-        INTO picked, picked_count, total, its_token
-        FROM (SELECT position, size, token FROM {prefix}_queue_messages FORCE INDEX (by_due)
-               WHERE group_id = of_group AND state = 'waiting' AND due <= moment
-               ORDER BY due, position LIMIT wanted FOR UPDATE SKIP LOCKED) oldest;
-    END IF;
-  UNTIL picked_count <= 1 OR total <= {bytes_max} END REPEAT;
-  IF picked_count > 0 THEN
-    SET its_token = GREATEST(its_token + 1, TIMESTAMPDIFF(MICROSECOND, '1970-01-01', moment)),
-        moment = UTC_TIMESTAMP(6) + INTERVAL lasts MICROSECOND;
-    UPDATE JSON_TABLE(picked, '$[*]' COLUMNS (position BIGINT PATH '$')) j
-      STRAIGHT_JOIN {prefix}_queue_messages m FORCE INDEX (PRIMARY)
-        ON m.group_id = of_group AND m.position = j.position
-       SET m.state = 'leased', m.due = moment, m.token = its_token, m.attempts = m.attempts + 1;
-  END IF;
-  COMMIT;
-  IF picked_count > 0 THEN
-    SELECT m.position, m.token, m.attempts, m.id, m.order_key, m.headers, m.body
-      FROM JSON_TABLE(picked, '$[*]' COLUMNS (position BIGINT PATH '$')) j
-      STRAIGHT_JOIN {prefix}_queue_messages m FORCE INDEX (PRIMARY)
-        ON m.group_id = of_group AND m.position = j.position
-     WHERE m.token = its_token;
-  END IF;
 END
 $$
 

@@ -21,7 +21,6 @@ use super::super::driver::{Opened, Postgres};
 use super::super::errors;
 use super::super::schema::Schema;
 use super::key::Key;
-use crate::sql::migrations::Tokens;
 use crate::sql::primary::ServerId;
 use crate::sql::{Driver as _, Pool, REQUEST_TIMEOUT};
 
@@ -96,11 +95,9 @@ impl Session {
             Ok((backend_pid, client.prepare("SELECT pg_advisory_unlock_all()").await?))
         };
         let (backend_pid, unlock) = prepared.await.map_err(errors::query_error)?;
-        if *schema.tokens() == Tokens::FollowClock {
-            // The lock statement reads the sequence directly, so `draw` first advances the sequence
-            // to the clock, in case of a restore.
-            schema.call("draw", Vec::new()).await?;
-        }
+        // The lock statement reads the sequence directly, so `draw` first advances the sequence
+        // to the clock, in case of a restore.
+        schema.call("draw", Vec::new()).await?;
         Ok(Self {
             client,
             prefix: prefix.to_owned(),

@@ -974,47 +974,11 @@ BEGIN
   RETURN total;
 END $$;
 
--- Older clients call the next five functions. Their claims obey a pause too.
-
-CREATE OR REPLACE FUNCTION {prefix}_queue_take(
-  of_queue text, of_name text, wanted bigint, lasts bigint, attempts_max bigint, running_max bigint
-) RETURNS TABLE (
-  its_handle bigint, its_token bigint, attempt bigint,
-  its_id text, its_key text, its_headers text, its_body bytea
-) LANGUAGE sql AS $$
-  SELECT *
-    FROM {prefix}_queue_take_4(of_queue, of_name, wanted, lasts, attempts_max, running_max, 0, 0)
-   WHERE its_handle >= 0 $$;
-
-CREATE OR REPLACE FUNCTION {prefix}_queue_claim(
-  of_queue text, of_name text, wanted bigint, lasts bigint, attempts_max bigint
-) RETURNS TABLE (
-  its_handle bigint, its_token bigint, attempt bigint,
-  its_id text, its_key text, its_headers text, its_body bytea
-) LANGUAGE sql AS $$
-  SELECT * FROM {prefix}_queue_take(of_queue, of_name, wanted, lasts, attempts_max, 0)
-   WHERE its_handle > 0 AND its_token > 0 $$;
-
-CREATE OR REPLACE FUNCTION {prefix}_queue_counts(of_queue text, of_name text) RETURNS TABLE (
-  sent bigint, done bigint, dead bigint, purged bigint, duplicates bigint, leased bigint,
-  delayed bigint, oldest bigint
-) LANGUAGE sql AS $$
-  SELECT sent, done, dead, purged, duplicates, leased, delayed, oldest
-    FROM {prefix}_queue_counts_4(of_queue, of_name, NULL) $$;
-
-CREATE OR REPLACE FUNCTION {prefix}_queue_control(of_queue text, of_name text)
-RETURNS TABLE (paused bigint, its_policy text) LANGUAGE sql {settings} AS $$
-  SELECT is_paused::int::bigint, policy FROM {prefix}_queue_group(of_queue, of_name) $$;
-
-CREATE OR REPLACE FUNCTION {prefix}_queue_replace(of_queue text, retention bigint, ids text[])
-RETURNS bigint LANGUAGE sql AS $$
-  SELECT {prefix}_queue_replace_4(of_queue, retention, ids, NULL) $$;
-
 -- Roles that were granted the functions of an earlier version keep working. A caller still needs
 -- rights on the tables.
 GRANT EXECUTE ON FUNCTION {prefix}_queue_postpone, {prefix}_queue_record, {prefix}_queue_unfinished,
   {prefix}_queue_group, {prefix}_queue_next_due, {prefix}_queue_lower, {prefix}_queue_claims,
-  {prefix}_queue_replace, {prefix}_queue_discard, {prefix}_queue_with_id, {prefix}_queue_find,
+  {prefix}_queue_discard, {prefix}_queue_with_id, {prefix}_queue_find,
   {prefix}_queue_hasten, {prefix}_queue_retries, {prefix}_queue_micros, {prefix}_queue_admit,
   {prefix}_queue_take_4, {prefix}_queue_counts_4, {prefix}_queue_replace_4, {prefix}_queue_status,
   {prefix}_queue_pause_for, {prefix}_queue_expire, {prefix}_queue_hasten_retries

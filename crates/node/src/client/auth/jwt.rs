@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing_replication::runtime::pem::{self, PemError};
+use althing_text::pem;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::rand::SystemRandom;
@@ -131,9 +131,10 @@ impl JwtKey {
                 let pair = EcdsaKeyPair::from_pkcs8(kind, &p256_as_pkcs8(&der()?), &random);
                 Key::Es256(pair.map_err(rejected)?)
             }
-            "HS256" if pem::is_utf16(&bytes) => return Err(unusable(PemError::Utf16.to_string())),
             "HS256" => {
-                let secret = bytes.strip_prefix(pem::BOM).unwrap_or(&bytes).trim_ascii();
+                // A secret is not decoded, because random bytes can start like UTF-16.
+                let secret =
+                    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).trim_ascii();
                 if secret.len() < SECRET_SIZE_MIN {
                     let why = format!(
                         "the secret has {} bytes, but needs at least {SECRET_SIZE_MIN}",
@@ -422,8 +423,6 @@ mod tests {
                 "{method}"
             );
         }
-        let error = read("HS256", &"x\0".repeat(32)).expect_err("the secret is UTF-16");
-        assert!(error.to_string().contains("UTF-16"), "{error}");
     }
 
     #[test]

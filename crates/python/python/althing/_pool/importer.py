@@ -117,7 +117,9 @@ class Importer(MetaPathFinder):
         file, text, constants = self._served[name] = self.modules[name]
         if own and own.origin and Path(own.origin).name == Path(file).name:
             file = own.origin
-        return spec_from_file_location(name, file, loader=_Loader(name, file, text, constants))
+        loader = _Loader(name, file, text, constants)
+        # The stubs still ask for `load_module`, which Python has removed.
+        return spec_from_file_location(name, file, loader=loader)  # type: ignore[arg-type]
 
 
 class _Loader(SourceFileLoader):

@@ -103,13 +103,11 @@ class Backend(BaseBackend):  # type: ignore[misc]
             return replace(uncommitted)
 
         record = self._find_record(result_id)
-        is_recorded_end = record and record.times[-1]
-        older = None if is_recorded_end else self._older.load(result_id)
-        if older and (older.is_finished or not record):
+        if record:
+            return self._from_record(result_id, record)
+        if older := self._older.load(result_id):
             return self._older.with_lost_message(older)
-        if not record:
-            raise DoesNotExist(result_id)
-        return self._from_record(result_id, record)
+        raise DoesNotExist(result_id)
 
     def _declare(self, name: str) -> None:
         if name not in self._tasks._by_name:

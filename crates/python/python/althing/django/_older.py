@@ -1,4 +1,4 @@
-"""The results of the tasks that 0.2.0 has sent or run, which have no record."""
+"""The results of the tasks of format 1, which have no record."""
 
 from dataclasses import fields, replace
 from typing import Any

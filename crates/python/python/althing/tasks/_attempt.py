@@ -75,7 +75,7 @@ class Attempt(DeliveryBase):
         self.message = native.message
         self.body = self.message.body
         call = json.loads(self.body.decode())
-        self.task: str = call.get("name", call["task"])
+        self.task: str = _althing.task_name(call["task"])
         self._task = tasks.get(self.task) or tasks[_althing.FRAMEWORK_TASK]
         self._operation = self.message.headers.get("althing-operation")
         """Only a step of a saga has one."""

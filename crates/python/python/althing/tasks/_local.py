@@ -121,7 +121,7 @@ def run(tasks: "Tasks", queue: str, message: Message) -> Message | None:
     """Runs all attempts of a task, or returns it postponed. Raises the exception of a dead one."""
     known = ChainMap(*(it._by_name for it in [tasks, *declared] if queue in it.queues))
     call = json.loads(message.body)
-    name = call.get("name", call["task"])
+    name = _althing.task_name(call["task"])
     if not (task := known.get(name) or known.get(_althing.FRAMEWORK_TASK)):
         raise InvalidInput(f"the queue `{queue}` has no task `{name}` (import its module)")
     message = replace(message, id=message.id or uuid.uuid4().hex)

@@ -1,12 +1,13 @@
 """Reads the command line, imports the tasks, and starts the supervisor or one of its children."""
 
 import argparse
+import functools
 import logging
 import math
 import os
-import re
 import shlex
 import sys
+from collections.abc import Callable
 from contextlib import ExitStack
 
 from .. import _althing
@@ -25,6 +26,8 @@ from ._supervisor import SPENT, Supervisor
 
 def main() -> int:
     """Returns the exit code: 0 after a stop, 1 after a failure, and 2 for a wrong command."""
+    if "--processes" in sys.argv:
+        _parser().error("there is no option --processes; did you mean --slots?")
     options = _parser().parse_args()
     try:
         return _run(options)
@@ -98,16 +101,14 @@ def _parser() -> argparse.ArgumentParser:
             raise ValueError
         return int(text)
 
-    def time(text: str) -> float:
+    def quantity(parse: Callable[[str], float], text: str) -> float:
         try:
-            return float(text)
-        except ValueError:
-            return _althing.parse_seconds(text)
+            return parse(text)
+        except ValueError as error:
+            raise argparse.ArgumentTypeError(error) from None
 
-    def size(text: str) -> float:
-        if not (parts := re.fullmatch(r"([\d.]+) ?([MG])I?B?", text.upper())):
-            raise argparse.ArgumentTypeError("write a number and a unit, such as 500M or 2G")
-        return float(parts[1]) * (2**20 if parts[2] == "M" else 2**30)
+    time = functools.partial(quantity, _althing.parse_seconds)
+    size = functools.partial(quantity, _althing.parse_memory)
 
     def names(text: str) -> list[str]:
         return [it.strip() for it in text.split(",")]
@@ -130,7 +131,6 @@ def _parser() -> argparse.ArgumentParser:
     cores = _althing.cores()
     text = "processes (default: one per core)"
     add("-j", "--slots", type=count, default=cores, metavar="COUNT", help=text)
-    add("--processes", dest="slots", type=count, help=argparse.SUPPRESS)
     text = "`async def` tasks that one process runs at a time (default: %(default)s)"
     add("--concurrency", type=count, default=100, metavar="COUNT", help=text)
     text = "plain tasks that one process runs at a time (default: %(default)s)"

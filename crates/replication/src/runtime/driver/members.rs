@@ -173,18 +173,16 @@ impl<R: Replica, A: Application> Driver<R, A> {
         }
     }
 
-    /// Gives the cluster its identity if this node leads. It waits until an upgrade is complete,
-    /// because a member that has stored the identity cannot go back to an older version.
+    /// Gives the cluster its identity if this node leads.
     pub(super) fn propose_cluster_identity(&mut self, now: Time) {
         if self.leader != Some(self.shared.node) {
             return;
         }
 
         let status = self.replica.status();
-        // Before its own first entry, a leader has not applied what the members have published.
+        // Before its own first entry, a leader does not know whether its log has an identity.
         if status.configuration.identity().is_none()
             && self.progress.applied.ballot == status.promise
-            && self.shared.members_know_identities()
         {
             // The periodic tasks try again.
             let _ = self.replica.reconfigure(now, &ClusterIdentity::new(random()).changes());

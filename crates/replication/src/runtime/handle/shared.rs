@@ -26,11 +26,6 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     /// Returns the names of the members that have recorded a start in the replicated state. Such
     /// a member must never start again without its data.
     fn started_members(&self) -> BTreeMap<NodeId, String>;
-
-    /// Whether every member runs a version that knows cluster identities.
-    fn members_know_identities(&self) -> bool {
-        true
-    }
 }
 
 pub(crate) type Shared = dyn Host;

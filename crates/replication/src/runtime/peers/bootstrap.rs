@@ -9,8 +9,7 @@
 //!
 //! A member without its data folder may compute other IDs than it had, because `althing server
 //! etcd` takes the cluster token from the folder. So it asks a peer of another cluster or protocol
-//! again, in that peer's terms and by its name. Released nodes that do not know the question treat
-//! the name as an unknown member, which still tells whether they have data.
+//! again, in that peer's terms and by its name.
 //!
 //! # Undetected data loss
 //! - The loss of most data folders together, or of a single-node cluster: no peer remembers the

@@ -13,9 +13,8 @@ use crate::runtime::members::{MemberInfo, decode_strings, encode_strings};
 const MAGIC: &[u8; 8] = b"althing\n";
 /// The version of the handshake, the framing and all non-consensus messages.
 const VERSION: u32 = 6;
-/// The version without cluster identities. Each handshake that older nodes know has it unless it
-/// has an [`Introduction`]. Nodes reject all other versions.
-const VERSION_WITHOUT_IDENTITY: u32 = 5;
+/// The version of the requests to join and to bootstrap. Nodes reject all other versions.
+const REQUEST_VERSION: u32 = 5;
 /// The tag of the introduction that precedes the response to a hello with an introduction.
 const INTRODUCTION_TAG: u8 = 7;
 /// The tag of a protocol mismatch response. It is the same in every version and response type.
@@ -33,7 +32,7 @@ pub(super) enum Handshake {
     /// An initial member with an empty data folder checks whether it may bootstrap the cluster.
     Bootstrap(BootstrapRequest),
     /// A member opens a connection for the messages of the other side, which responds with its
-    /// hello. The older version lacks this.
+    /// hello.
     Offer { cluster: ClusterId, from: NodeId },
     /// The sender uses a different version, so the rest of the message cannot be decoded.
     OtherVersion,
@@ -54,8 +53,7 @@ pub(super) struct Hello {
     pub(super) last: Index,
     /// The sender's peer addresses, as `host:port`.
     pub(super) addresses: Vec<String>,
-    /// `None` from or to a node of the older version.
-    pub(super) introduction: Option<Introduction>,
+    pub(super) introduction: Introduction,
 }
 
 /// The request of a joining node for its cluster and member ID.
@@ -201,9 +199,8 @@ impl Handshake {
     pub(super) fn encode(&self, buffer: &mut Vec<u8>) {
         buffer.extend_from_slice(MAGIC);
         let mut writer = Writer(buffer);
-        let is_introduced =
-            matches!(self, Self::Hello(Hello { introduction: Some(_), .. }) | Self::Offer { .. });
-        writer.u32(if is_introduced { VERSION } else { VERSION_WITHOUT_IDENTITY });
+        let is_request = matches!(self, Self::Join(_) | Self::Bootstrap(_));
+        writer.u32(if is_request { REQUEST_VERSION } else { VERSION });
 
         match self {
             Self::Hello(hello) => {
@@ -215,9 +212,7 @@ impl Handshake {
                 writer.index(hello.committed_index);
                 writer.index(hello.last);
                 encode_strings(&hello.addresses, &mut writer);
-                if let Some(introduction) = hello.introduction {
-                    introduction.encode(&mut writer);
-                }
+                hello.introduction.encode(&mut writer);
             }
             Self::Bootstrap(BootstrapRequest { cluster, node, protocol }) => {
                 writer.u8(3);
@@ -246,11 +241,12 @@ impl Handshake {
         }
 
         let version = reader.u32()?;
-        if ![VERSION_WITHOUT_IDENTITY, VERSION].contains(&version) {
+        if ![REQUEST_VERSION, VERSION].contains(&version) {
             return Ok(Self::OtherVersion);
         }
 
         let handshake = match reader.u8()? {
+            1 if version != VERSION => return Ok(Self::OtherVersion),
             1 => Self::Hello(Hello {
                 cluster: ClusterId(reader.u64()?),
                 from: decode_node_id(&mut reader)?,
@@ -259,9 +255,7 @@ impl Handshake {
                 committed_index: reader.index()?,
                 last: reader.index()?,
                 addresses: decode_strings(&mut reader)?,
-                introduction: (version == VERSION)
-                    .then(|| Introduction::decode(&mut reader))
-                    .transpose()?,
+                introduction: Introduction::decode(&mut reader)?,
             }),
             2 => Self::Join(JoinRequest {
                 protocol: reader.string(PROTOCOL_NAME_SIZE_MAX)?,
@@ -284,19 +278,18 @@ impl Handshake {
 }
 
 impl HelloResponse {
-    /// Encodes the response behind the responder's introduction, if the caller understands one.
+    /// Encodes the response behind the responder's introduction.
     pub(super) fn encode_with_introduction(
         &self,
-        introduction: Option<Introduction>,
+        introduction: Introduction,
         buffer: &mut Vec<u8>,
     ) {
-        if let Some(introduction) = introduction {
-            buffer.push(INTRODUCTION_TAG);
-            introduction.encode(&mut Writer(buffer));
-        }
+        buffer.push(INTRODUCTION_TAG);
+        introduction.encode(&mut Writer(buffer));
         self.encode(buffer);
     }
 
+    /// A refusal of the version has no introduction.
     pub(super) fn decode_with_introduction(
         payload: &[u8],
     ) -> Result<(Option<Introduction>, Self), DecodeError> {
@@ -446,19 +439,15 @@ mod tests {
             committed_index: Index(9),
             last: Index(12),
             addresses: vec!["a:1".to_owned()],
-            introduction: Some(Introduction::of_older_version(true)),
+            introduction: Introduction::NEW,
         };
-        let older = Handshake::Hello(Hello { introduction: None, ..hello.clone() });
         let request = JoinRequest { protocol: "raft/1".to_owned(), address: "a:1".to_owned() };
         let cluster = ClusterId(7);
         let protocol = "raft/1".to_owned();
         let bootstrap = BootstrapRequest { cluster, node: node(1), protocol };
-        for handshake in [
-            older,
-            Handshake::Hello(hello),
-            Handshake::Join(request),
-            Handshake::Bootstrap(bootstrap),
-        ] {
+        for handshake in
+            [Handshake::Hello(hello), Handshake::Join(request), Handshake::Bootstrap(bootstrap)]
+        {
             let mut bytes = Vec::new();
             handshake.encode(&mut bytes);
             for cut in 0..bytes.len() {
@@ -498,14 +487,13 @@ mod tests {
             HelloResponse::Removed,
             HelloResponse::RolledBack { held: Index(7) },
         ] {
-            for introduction in [None, Some(Introduction::of_older_version(true))] {
-                let mut bytes = Vec::new();
-                response.encode_with_introduction(introduction, &mut bytes);
-                assert_eq!(
-                    HelloResponse::decode_with_introduction(&bytes),
-                    Ok((introduction, response.clone()))
-                );
-            }
+            let introduction = Introduction::NEW;
+            let mut bytes = Vec::new();
+            response.encode_with_introduction(introduction, &mut bytes);
+            assert_eq!(
+                HelloResponse::decode_with_introduction(&bytes),
+                Ok((Some(introduction), response))
+            );
         }
         for response in [
             JoinResponse::Member { cluster: ClusterId(3), node: node(4) },

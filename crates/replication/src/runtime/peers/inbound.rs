@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_consensus::Message;
-use althing_core::{ClusterId, ClusterIdentity, Index, NodeId};
+use althing_core::{ClusterId, ClusterIdentity, NodeId};
 use althing_spawn::JoinSetExt as _;
 use althing_storage::recognition::{Introduction, Relation};
 use parking_lot::Mutex;
@@ -177,7 +177,7 @@ impl<M: Message> Acceptor<M> {
     /// A cluster that has never had a leader replaces nobody. It can be one member that was
     /// restored by mistake, beside a healthy majority.
     fn is_replaced(&self, hello: &Hello) -> bool {
-        let theirs = (hello.cluster, hello.introduction.and_then(Introduction::identity));
+        let theirs = (hello.cluster, hello.introduction.identity());
         self.predecessors.includes(theirs, self.identity.cluster)
             && (self.handle.has_leader() || self.cluster_identity.is_stored())
     }
@@ -190,11 +190,9 @@ impl<M: Message> Acceptor<M> {
     ) -> Result<(), FrameError> {
         let from = hello.from;
         let ours = self.cluster_identity.introduction_for(from, &*self.handle.shared);
-        let older = Introduction::of_older_version(hello.last > Index::ZERO);
-        let theirs = hello.introduction.unwrap_or(older);
+        let theirs = hello.introduction;
         let (response, has_newer_addresses) = self.handle_hello(&hello, ours.relation(theirs));
-        let introduction = hello.introduction.and(Some(ours));
-        connection.send(|payload| response.encode_with_introduction(introduction, payload)).await?;
+        connection.send(|payload| response.encode_with_introduction(ours, payload)).await?;
 
         if response != HelloResponse::Accepted {
             log_rejection(&hello, &response, ours, theirs);
@@ -261,10 +259,7 @@ impl<M: Message> Acceptor<M> {
     /// Whether the caller may hear that it was removed or rolled back.
     fn may_reveal_rejection(&self, hello: &Hello, relation: Relation) -> bool {
         match relation {
-            Relation::Trusted => true,
-            // An older version believes every verdict.
-            _ if hello.introduction.is_none() => false,
-            Relation::Unproven => true,
+            Relation::Trusted | Relation::Unproven => true,
             // A stranger that advertises a member's address may be that member without its data.
             _ => {
                 let known = self.membership.borrow().addresses().remove(&hello.from);
@@ -496,7 +491,7 @@ mod tests {
             committed_index: Index(committed_index),
             last: Index::ZERO,
             addresses: Vec::new(),
-            introduction: None,
+            introduction: Introduction::NEW,
         }
     }
 

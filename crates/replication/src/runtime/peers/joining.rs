@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use althing_core::NodeId;
-use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::sleep;
 
 use super::handshake::{JoinRequest, JoinResponse, OtherProtocol};
@@ -69,18 +68,6 @@ impl Joiner<'_> {
             }
             sleep(POLL_INTERVAL).await;
         }
-    }
-
-    /// Asks each member once whether it would accept this node as another member than `earlier`.
-    pub(crate) async fn can_join_anew(&self, earlier: Option<NodeId>) -> bool {
-        let responses =
-            FuturesUnordered::from_iter(self.members.iter().map(|member| self.ask_to_join(member)));
-        responses
-            .any(async |response| match response {
-                Ok(JoinResponse::Member { node, .. }) => Some(node) != earlier,
-                _ => false,
-            })
-            .await
     }
 
     async fn ask_to_join(&self, member: &str) -> Result<JoinResponse, String> {

@@ -229,7 +229,6 @@ impl Peers {
             peer,
             protocol: self.protocol,
             names: self.context.names.clone(),
-            omits_names: false.into(),
             transport: self.context.transport.clone(),
             offers: Arc::clone(&self.offers),
             queue: Arc::clone(&queue),

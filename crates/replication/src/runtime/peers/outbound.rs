@@ -113,8 +113,6 @@ pub(super) struct PeerSender {
     pub(super) peer: NodeId,
     pub(super) protocol: &'static str,
     pub(super) names: Names,
-    /// Whether the last hello has shown that the peer knows no names.
-    pub(super) omits_names: AtomicBool,
     pub(super) transport: Arc<Transport>,
     pub(super) offers: Arc<OfferedConnections>,
     pub(super) queue: Arc<SendQueue>,
@@ -229,23 +227,15 @@ impl PeerSender {
     ) -> Result<GreetedConnection, String> {
         let last = self.handle.last_index();
         let ours = self.cluster_identity.introduction_for(self.peer, &*self.handle.shared);
-        let mut greeted = self.send_hello(address, offered, last, Some(ours)).await?;
-        let knows_no_names = greeted.response == HelloResponse::OtherProtocol(self.protocol.into());
-        if knows_no_names && !self.omits_names.swap(true, Ordering::Relaxed) {
-            // This fails without an address, and the next offered connection gets that hello.
-            greeted = self.send_hello(address, None, last, Some(ours)).await?;
-        }
-        self.omits_names.store(false, Ordering::Relaxed);
-
-        let theirs = greeted.introduction.unwrap_or(const { Introduction::of_older_version(true) });
+        let greeted = self.send_hello(address, offered, last, ours).await?;
+        let Some(theirs) = greeted.introduction else {
+            return Err(self.refusal_message(greeted.response));
+        };
         let relation = ours.relation(theirs);
 
         // A sole initial member that has lost its data founds a new cluster. Only the members that
         // were added to the old one can tell it so.
         let is_alone = self.membership.borrow().is_alone_without(self.identity.node, self.peer);
-        if greeted.introduction.is_none() && (relation != Relation::Strangers || is_alone) {
-            greeted = self.send_hello(address, None, last, None).await?;
-        }
 
         // The ID of a member that has joined is in no other cluster.
         let has_joined = self.membership.borrow().initial_members.is_empty();
@@ -283,18 +273,13 @@ impl PeerSender {
         address: &str,
         offered: Option<Connection>,
         last: Index,
-        introduction: Option<Introduction>,
+        introduction: Introduction,
     ) -> Result<GreetedConnection, String> {
-        let omits_names = self.omits_names.load(Ordering::Relaxed);
         let hello = Handshake::Hello(Hello {
             cluster: self.identity.cluster,
             from: self.identity.node,
             to: self.peer,
-            protocol: if omits_names {
-                self.protocol.to_owned()
-            } else {
-                self.names.after(self.protocol)
-            },
+            protocol: self.names.after(self.protocol),
             committed_index: self.membership.borrow().committed_index,
             last,
             addresses: self.own_addresses.to_vec(),

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use althing_text::pem::{self, PemError};
 use althing_tls::{Authorities, Verifier};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::server::VerifierBuilderError;
@@ -15,7 +16,6 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 
 use super::{TlsFiles, TlsPolicy, server_name};
-use crate::runtime::pem::{self, PemError};
 
 /// An error from loading TLS files.
 #[derive(Debug, thiserror::Error)]

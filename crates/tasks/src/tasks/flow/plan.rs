@@ -147,7 +147,6 @@ impl Plan {
         let (args, kwargs) = &step.arguments;
         let mut envelope = Envelope::new(&step.task, args, kwargs);
         envelope.require_version(step.version);
-        envelope.hide_from_older_workers();
 
         let input = input.filter(|_| step.takes_input);
         envelope.step = Some(Position { flow: self.token.clone(), node, input }.into());

@@ -182,7 +182,6 @@ impl FlowStart {
 
         let (args, kwargs) = (Value::list(Vec::new()), Value::object(Vec::new()));
         let mut envelope = Envelope::new("the start of a flow", &args, &kwargs);
-        envelope.hide_from_older_workers();
         envelope.start = Some(start.into());
         message.body = envelope.to_body();
         Ok(Parcel { queue, message })

@@ -184,7 +184,7 @@ async fn find_token(target: &Target, client: &Client) -> Result<String, Error> {
         target.known.lock().start_queue = Some(queue);
         Some(token)
     } else if let Some(entry) = client.kv().get(&FlowRun::id_key(&target.id)).await? {
-        // Only this key knows a flow of 0.2.0.
+        // Only this key knows a flow of format 1.
         Some(String::from_utf8_lossy(&entry.value).into_owned())
     } else {
         Records::new(client).token_of(&target.id, None).await?

@@ -185,7 +185,7 @@ impl Status {
         Self { failure: Some(error), ..self.ended_as(state) }
     }
 
-    /// Takes what a worker of 0.2.0 has stored.
+    /// Takes a result of format 1.
     pub(super) fn with_older_outcome(self, outcome: Result<Value, AttemptError>) -> Self {
         match outcome {
             Ok(value) => self.done(Some(value)),

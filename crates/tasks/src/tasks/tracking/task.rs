@@ -135,7 +135,7 @@ impl Tracker {
 
 /// The message and the record of one submission.
 struct Sighting {
-    /// `None` for a task of 0.2.0.
+    /// `None` for a task of format 1.
     token: Option<String>,
     queue: Option<String>,
     place: Place,

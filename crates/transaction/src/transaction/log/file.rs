@@ -1,7 +1,7 @@
 //! A decision log in a local folder.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
@@ -106,7 +106,7 @@ impl FileLog {
         Ok(Self { log_id, folder: absolute, unfinished, requests, thread })
     }
 
-    /// Returns the file with the token of a database. Earlier versions ignore it.
+    /// Returns the file with the token of a database.
     fn binding_file(&self, name: &str) -> PathBuf {
         self.folder.join(format!("{BINDING_FILE_PREFIX}{name}"))
     }
@@ -384,12 +384,7 @@ impl DecisionLog for FileLog {
     async fn bind(&self, name: &str, token: &str) -> Result<(), Error> {
         let token = token.to_owned();
         self.work_on(self.binding_file(name), move |path| {
-            let new = path.with_extension("new");
-            let mut file = std::fs::File::create(&new)?;
-            file.write_all(token.as_bytes())?;
-            file.sync_all()?;
-            // If a crash undoes this, the name is unchecked or its branches stay in doubt.
-            std::fs::rename(new, path)
+            althing_os::files::replace(path, token.as_bytes(), 0o666)
         })
         .await
     }
@@ -400,7 +395,10 @@ impl DecisionLog for FileLog {
             for entry in std::fs::read_dir(folder)? {
                 let file = entry?.file_name();
                 let name = file.to_str().and_then(|file| file.strip_prefix(BINDING_FILE_PREFIX));
-                names.extend(name.filter(|name| !name.ends_with(".new")).map(str::to_owned));
+                names.extend(
+                    name.filter(|name| !name.ends_with(althing_os::files::PARTIAL_SUFFIX))
+                        .map(str::to_owned),
+                );
             }
             Ok(names)
         })

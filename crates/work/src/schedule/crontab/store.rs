@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use althing_client::kv::Entry;
 use althing_client::{Client, logging};
 use althing_engine_api::engine::Page;
+use althing_engine_api::support::format::Format;
 use althing_engine_api::{Error, ErrorKind};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
@@ -15,9 +16,9 @@ use serde::{Deserialize, Serialize};
 
 use super::matching::{self, Line};
 use crate::schedule::pause::{Causes, Pause};
-use crate::schedule::peers::require_controllable_peers;
 use crate::schedule::record;
 
+const FORMAT: Format = Format { subject: "the crontab in the key", number: 1 };
 const KEY_PREFIX: &str = "althing/crontabs/";
 /// Beyond this many, the oldest retired entries lose their pause.
 const RETIRED_MAX: usize = 500;
@@ -68,7 +69,7 @@ pub(super) async fn apply(
 
         let resolved = matching::resolve(lines, &before.entries, &before.retired);
         let known = names_of(&before.entries);
-        // The first file finds the schedules of an older release, which go on as they are.
+        // The first file can find schedules with the names of its entries, which go on as they are.
         let arrivals =
             resolved.iter().filter(|(line, _)| entry.is_some() && !known.contains(&*line.name));
         for (line, predecessor) in arrivals {
@@ -124,9 +125,6 @@ pub(in crate::schedule) async fn set_paused(
 ) -> Result<(), Error> {
     let change = async {
         let (stored, entry) = Stored::read(client, name).await?;
-        if let Some(first) = stored.entries.first().filter(|_| is_paused) {
-            require_controllable_peers(client, &first.name).await?;
-        }
         Stored { is_paused, ..stored }.write(client, name, entry).await.map(drop)
     };
     locked(client, name, change.boxed()).await
@@ -160,6 +158,7 @@ impl Stored {
     }
 
     fn decode(entry: &Entry) -> Result<Self, Error> {
+        FORMAT.check_json(&entry.key, &entry.value)?;
         serde_json::from_slice(&entry.value).map_err(|error| {
             Error::new(ErrorKind::Server, format!("the key `{}` holds no crontab", entry.key))
                 .with_hint("delete the key")
@@ -174,7 +173,7 @@ impl Stored {
         name: &str,
         before: Option<Entry>,
     ) -> Result<u64, Error> {
-        let value = serde_json::to_vec(self).expect("a crontab is JSON");
+        let value = FORMAT.mark(serde_json::to_vec(self).expect("a crontab is JSON"));
         let revision = match before.filter(|before| before.value == value) {
             Some(unchanged) => unchanged.revision,
             None => client.kv().put(&key(name), value).await?,

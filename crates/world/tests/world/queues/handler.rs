@@ -139,7 +139,6 @@ fn meet_features(message: &MessagePlan) {
         (Switch::Delays, !message.delay.is_zero()),
         (Switch::Rates, rate.is_some()),
         (Switch::RateBursts, rate.is_some() && burst.is_some()),
-        (Switch::RateByKey, rate.is_some() && has(Switch::RateByKey)),
         (Switch::MaxRunning, max_running.is_some()),
         (Switch::OneAttempt, attempts == Some(1)),
         (Switch::SecondQueue, message.queue > 0),

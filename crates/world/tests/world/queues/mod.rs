@@ -160,14 +160,6 @@ async fn first_startable(plan: &QueuePlan) -> Result<Option<String>, Error> {
     if lowest_limit.is_some_and(|limit| first.attempts >= limit) && handler::is_any_running() {
         return Ok(None);
     }
-
-    // Workers that race for the key's turns give messages back, and so start them in any order.
-    if has(Switch::RateByKey) && plan.policy.rate.is_some() {
-        let of_queue =
-            PLAN.messages.iter().filter(|message| PLAN.queues[message.queue].name == plan.name);
-        let starts: u32 = of_queue.map(|message| handler::attempts_at(&message.id).count).sum();
-        return Ok(Some(format!("the start after number {starts}")));
-    }
     Ok(first.message.id)
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use althing::jobs::{Halt, HaltOn, Threshold, is_job_name};
 use althing_command_jobs::inputs::is_list_marker;
 use althing_command_jobs::needs::is_command;
+use althing_text::quantities;
 use clap::builder::NonEmptyStringValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args};
@@ -17,7 +18,7 @@ use super::block_arguments::BlockArguments;
 use super::file_arguments::FileArguments;
 use super::input_arguments::InputArguments;
 use super::pool_arguments::PoolArguments;
-use crate::commands::jobs::machine::{MachineArguments, parse_memory};
+use crate::commands::jobs::machine::MachineArguments;
 use crate::duration;
 use crate::monitoring::MetricsArguments;
 use crate::peer::SelectionArguments;
@@ -158,7 +159,6 @@ pub(crate) struct RunArguments {
     pub(super) lease: Duration,
     /// How long each result is kept
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = duration::parse)]
-    #[arg(alias = "keep")]
     pub(super) retention: Duration,
     #[command(flatten)]
     pub(super) machine: MachineArguments,
@@ -228,7 +228,7 @@ pub(super) struct TaskArguments {
     #[arg(long, value_name = "COUNT")]
     pub(super) gpus: Option<u32>,
     /// Memory that each command needs, as in 4G
-    #[arg(long, alias = "mem", value_name = "SIZE", value_parser = parse_memory)]
+    #[arg(long, alias = "mem", value_name = "SIZE", value_parser = quantities::parse_memory)]
     pub(super) memory: Option<u64>,
 }
 

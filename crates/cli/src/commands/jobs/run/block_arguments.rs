@@ -3,10 +3,10 @@
 use std::num::NonZero;
 
 use althing_command_jobs::origin::{BlockSize, Records, Splitting};
+use althing_text::quantities;
 use clap::{ArgGroup, Args};
 
 use super::input_arguments::InputArguments;
-use crate::commands::jobs::machine::parse_size;
 use crate::failure::Failure;
 use crate::output::warn;
 
@@ -87,7 +87,7 @@ impl BlockArguments {
 fn parse_block(text: &str) -> Result<BlockSize, String> {
     match text.strip_prefix('-').map(str::parse::<NonZero<u16>>) {
         Some(Ok(count)) => Ok(BlockSize::Count(count.get().into())),
-        _ => parse_size(text).map(BlockSize::Bytes),
+        _ => quantities::parse_binary_size(text).map(BlockSize::Bytes),
     }
 }
 

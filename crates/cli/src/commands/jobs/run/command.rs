@@ -38,16 +38,8 @@ impl TaskArguments {
         let folder =
             Text(std::env::current_dir().unwrap_or_default().into_os_string().into_encoded_bytes());
         let environment = self.environment()?;
-        let has_resources = self.resources().is_some();
-        let mut description = Description {
-            command,
-            folder,
-            shell,
-            syntax,
-            environment,
-            has_resources,
-            ..Description::default()
-        };
+        let mut description =
+            Description { command, folder, shell, syntax, environment, ..Description::default() };
         needs::add_functions(&mut description);
         match needs::variable_of_parallel(&description) {
             Some(name) => Err(Failure::usage(format!("Althing does not set ${name}"))

@@ -62,7 +62,6 @@ pub(super) async fn prepare(
     if found.command == description.command {
         description.shell.clone_from(&found.shell);
     }
-    description.has_resources = found.has_resources;
     let difference = match &found {
         _ if status.phase == Phase::Cancelled => Some("it is cancelled"),
         found if found.command != description.command => Some("it has another command"),

@@ -202,7 +202,7 @@ impl<'a> Run<'a> {
             arguments,
             identity,
             held_back: line.held_back.clone(),
-            stored: stored.unwrap_or_else(|| description.to_json(&parameters)),
+            stored: stored.unwrap_or_else(|| serde_json::json!(description)),
             description,
             parameters,
             stage: watch::Sender::new(stage),

@@ -1,4 +1,4 @@
-//! Rolling upgrades from released versions. They are soak tests, because they build those.
+//! The rolling upgrade from the last release. It is in the soak, because it builds that.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use futures_util::future::try_join_all;
 use pb::maintenance_client::MaintenanceClient;
 
 use crate::identity::common_identity;
-use crate::limits::{contents, puts};
-use crate::support::{Cluster, Server, althing, prints, retry, wait_until};
+use crate::limits::contents;
+use crate::support::{Cluster, Server, althing, retry, wait_until};
 
 /// The writes of one round exceed the log that a node keeps for its followers, and make the store
 /// large enough for snapshot turns.
@@ -21,9 +21,9 @@ const WRITES: usize = 300;
 const VALUE_BYTES: usize = 100_000;
 
 #[tokio::test]
-#[ignore = "needs althing-53f0baca, soak"]
+#[ignore = "needs althing-2974415f, soak"]
 async fn the_last_release_is_upgraded_node_by_node() {
-    let mut cluster = work_beside("althing-53f0baca").await;
+    let mut cluster = work_beside("althing-2974415f").await;
 
     cluster.servers[1..].iter_mut().for_each(upgrade);
     write(&cluster.servers[0], "after the upgrade").await;
@@ -31,62 +31,25 @@ async fn the_last_release_is_upgraded_node_by_node() {
     common_identity(&cluster);
 }
 
-#[tokio::test]
-#[ignore = "needs althing-e89c7d97, soak"]
-async fn released_and_new_nodes_share_writes_snapshots_and_leadership() {
-    let mut cluster = work_beside("althing-e89c7d97").await;
-
-    // A released node would skip a large transaction.
-    for old in [1, 2] {
-        let refusal = cluster.servers[0].kv().txn(puts(200)).await.expect_err("a member is old");
-        assert!(refusal.message().contains("upgrade it"), "{refusal}");
-        upgrade(&mut cluster.servers[old]);
-    }
-    retry(async || cluster.servers[0].kv().txn(puts(200)).await).await;
-    assert_eq!(assert_equal(&cluster).await, 8 * WRITES + 200);
-}
-
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs althing-595b72c4, soak"]
-async fn a_cluster_gets_its_identity_in_a_rolling_upgrade_under_load() {
-    upgrade_under_load("althing-595b72c4", |cluster| {
-        assert!(!cluster.servers.iter().any(|server| server.log().contains("cluster identity")));
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs althing-53f0baca, soak"]
-async fn the_last_release_is_upgraded_under_load() {
-    upgrade_under_load("althing-53f0baca", |cluster| drop(common_identity(cluster))).await;
-}
-
-async fn upgrade_under_load(release: &str, before_each_step: impl Fn(&Cluster)) {
-    let release = program(release);
+#[ignore = "needs althing-2974415f, soak"]
+async fn no_write_is_lost_in_an_upgrade_under_load() {
+    let release = program("althing-2974415f");
     let mut cluster = Cluster::plan(3, &["--snapshot-entries", "50"]);
     cluster.servers.iter_mut().for_each(|server| server.start_with(clean_command(&release)));
     let load = Arc::new(Load::default());
     let writer =
         tokio::spawn(Arc::clone(&load).run(cluster.servers.iter().map(Server::kv).collect()));
     load.wait_for_progress();
-    // The first node leads, and then goes back once.
-    let steps = [
-        (0, althing()),
-        (0, clean_command(&release)),
-        (0, althing()),
-        (1, althing()),
-        (2, althing()),
-    ];
-    for (node, program) in steps {
-        before_each_step(&cluster);
+    let identity = common_identity(&cluster);
+    for node in 0..3 {
         cluster.servers[node].kill();
         load.wait_for_progress();
-        cluster.servers[node].start_with(program);
+        cluster.servers[node].start();
         cluster.servers[node].wait_until_ready();
         move_leader(&cluster, node).await;
         load.wait_for_progress();
     }
-    let identity = common_identity(&cluster);
     cluster.servers.iter_mut().for_each(Server::kill);
     cluster.start_all();
     load.wait_for_progress();
@@ -95,24 +58,6 @@ async fn upgrade_under_load(release: &str, before_each_step: impl Fn(&Cluster)) 
     assert_eq!(assert_equal(&cluster).await, load.acknowledged.load(Ordering::Relaxed));
     assert_eq!(common_identity(&cluster), identity);
     assert!(cluster.servers.iter().all(|server| locate(&server.data) == server.files()));
-}
-
-#[tokio::test]
-#[ignore = "needs althing-595b72c4, soak"]
-async fn released_nodes_enter_a_cluster_that_has_an_identity() {
-    let release = program("althing-595b72c4");
-    let mut cluster = Cluster::plan(3, &[]);
-    cluster.servers[..2].iter_mut().for_each(Server::start);
-    crate::identity::identity(&cluster.servers[0]);
-    cluster.servers[2].start_with(clean_command(&release));
-    cluster.servers[2].wait_until_started().await;
-    let added = cluster.plan_joining_node("n4", &[]);
-    let peer = cluster.servers[added].peer_address();
-    prints(&cluster.endpoints(), &["member", "add", "n4", "--peer", &peer]);
-    cluster.servers[added].start_with(clean_command(&release));
-    cluster.servers[added].wait_until_ready();
-    cluster.servers[2..].iter_mut().for_each(upgrade);
-    common_identity(&cluster);
 }
 
 /// Upgrades the first of three released nodes, and has both versions lead, lag and crash.
@@ -182,7 +127,6 @@ impl Load {
 
 fn upgrade(server: &mut Server) {
     server.kill();
-    server.add_arguments(&["--max-txn-ops", "1000"]);
     server.start();
     server.wait_until_ready();
 }
