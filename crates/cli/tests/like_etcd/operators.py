@@ -211,7 +211,7 @@ def prepared(folders: str) -> list[Member]:
     for member in members:
         if is_switch:
             names = f"--data {member.name} --name {member.name} --initial-cluster {listed}"
-            sh(f"$SERVER import switch.db {names}")
+            sh(f"$SERVER server import switch.db {names}")
         if folders == "upgraded":
             member.lay_out_as_released()
     return members
@@ -219,10 +219,8 @@ def prepared(folders: str) -> list[Member]:
 
 def keys_in(folder: str) -> set[str]:
     """Returns the writes that a backup of the stopped node has."""
-    if (
-        attempt(f"rm -f dump.db; $SERVER server snapshot save dump.db --data {folder}").returncode
-        != 0
-    ):
+    saved = attempt(f"rm -f dump.db; $SERVER server snapshot save dump.db --data {folder}")
+    if saved.returncode != 0:
         return set()
     return {key.decode() for key in re.findall(rb"write-\d{4}", Path("dump.db").read_bytes())}
 

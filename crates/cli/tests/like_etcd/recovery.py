@@ -41,17 +41,15 @@ def a_copy_of_member_and_a_nameless_restore_start() -> None:
 def a_member_without_member_rejoins() -> None:
     first, _, third = started(planned(3))
     first.ctl("put key kept")
-    # Older versions keep their files beside `member`.
-    for wipe in ["", "mv n3/member/althing/* n3;"][: 1 + IS_ALTHING]:
-        if IS_ALTHING:
-            third.attempt(f"move-leader {first.id()}")
-        (third if IS_ALTHING else first).ctl(f"member remove {third.id()}")
-        third.logs("the member has been permanently removed from the cluster")
-        third.process.wait(PATIENCE_SECONDS)
-        sh(f"{wipe} rm -r n3/member")
-        added = first.ctl(f"member add n3 --peer-urls {third.peer}")
-        assert re.match(r"Member +\w+ added to cluster", added), added
-        assert started([third], "--initial-cluster-state=existing")[0].value() == "kept"
+    if IS_ALTHING:
+        third.attempt(f"move-leader {first.id()}")
+    (third if IS_ALTHING else first).ctl(f"member remove {third.id()}")
+    third.logs("the member has been permanently removed from the cluster")
+    third.process.wait(PATIENCE_SECONDS)
+    sh("rm -r n3/member")
+    added = first.ctl(f"member add n3 --peer-urls {third.peer}")
+    assert re.match(r"Member +\w+ added to cluster", added), added
+    assert started([third], "--initial-cluster-state=existing")[0].value() == "kept"
 
 
 def a_survivor_tells_its_state_and_forces_a_new_cluster() -> None:
@@ -73,7 +71,6 @@ def a_survivor_tells_its_state_and_forces_a_new_cluster() -> None:
         assert sh("ls n1") == "member", "etcdutl restores only into an empty folder"
         second.start()
         assert second.process.wait(PATIENCE_SECONDS) == 11
-        sh("mv n2/member/althing/* n2")
     first.stop()
     started([first])
     sh("rm -r n2/member")
@@ -170,7 +167,7 @@ def one_restored_member_stops_no_majority() -> None:
     first, second, _ = started(planned(3))
     first.ctl("snapshot save backup.db")
     first.stop()
-    sh("mv n1/member/althing/* n1; rm -r n1/member")
+    sh("rm -r n1/member")
     sh(f"etcdutl snapshot restore backup.db --data-dir new {first.identity}; mv new/member n1")
     first.start()
     second.logs('"error":"cluster ID mismatch"')
