@@ -89,7 +89,7 @@ def test_keys_and_seeds_come_from_the_variables_of_the_command(
     assert len(join("b").members()) == 2
     with pytest.raises(althing.Busy):
         join("b")
-    assert subprocess.check_output([COMMAND, "gossip", "members"]).count(b"alive") == 2
+    assert subprocess.check_output([COMMAND, "gossip", "list"]).count(b"alive") == 2
     (tmp_path / "key").write_text(f"{OTHER_KEY}\n{KEY}")
     with pytest.raises(althing.InvalidInput, match="`Path`"):
         join("c", keys=str(tmp_path / "key"))

@@ -9,6 +9,7 @@ import subprocess
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from dataclasses import replace
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -60,7 +61,8 @@ def _released_pages() -> list[object]:
 def test_the_page_of_the_last_release_prints_what_it_shows(page: str, tmp_path: Path) -> None:
     changelog = " ".join((REPOSITORY / "CHANGELOG.md").read_text().split())
     assert [step for step in UPGRADE_STEPS if step not in changelog] == []
-    _follow(_fill(_git("show", page), dict(UPGRADE_STEPS.values())), tmp_path)
+    changes = {"althing 0.3.0": f"althing {version('althing')}", **dict(UPGRADE_STEPS.values())}
+    _follow(_fill(_git("show", page), changes), tmp_path)
 
 
 @pytest.mark.skipif(not IS_SOAK, reason="needs soak")

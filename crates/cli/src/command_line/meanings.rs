@@ -63,7 +63,6 @@ const OTHER_COMMANDS: &[(&str, &str, &str)] = &[
     ("outbox", "status", "outbox list"),
     ("gossip", "members", "gossip list"),
     ("server member", "lead", "server member move-leader"),
-    ("server alarm", "delete", "server alarm clear"),
     ("server", "watch", "kv watch"),
     ("server", "backup", "server snapshot save"),
     ("server", "restore", "server snapshot restore"),

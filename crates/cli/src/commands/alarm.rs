@@ -26,6 +26,7 @@ pub(crate) enum AlarmCommand {
     Raise(RaiseArguments),
     /// Clear alarms after fixing their cause
     #[command(after_help = "Example:\n  althing server alarm clear nospace")]
+    #[command(alias = "delete")]
     Clear(ClearArguments),
 }
 

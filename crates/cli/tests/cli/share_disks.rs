@@ -178,7 +178,7 @@ fn workers_with_one_home_folder_keep_their_copies_apart() {
 #[ignore = "needs namespaces"]
 fn a_folder_of_an_image_is_replaced() {
     let site = Site::new();
-    let script = r#"mkdir app layers; echo 2 > app/new; "$0" jobs; "$0" share app app &
+    let script = r#"mkdir app layers; echo 2 > app/new; "$0" job list; "$0" share app app &
         mount -t tmpfs none layers; mkdir -p layers/{image/{empty,full}/app,upper,work} root
         echo 1 > layers/image/full/app/old
         mount -t overlay none root \

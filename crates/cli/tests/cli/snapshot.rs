@@ -255,7 +255,7 @@ fn a_restarted_node_without_a_leader_serves_no_stale_state() {
     }
     assert!(!file.exists());
     let data = cluster.servers[0].data.display().to_string();
-    let offline_save = ["save", save[2], "--data", &data];
+    let offline_save = ["save", save[3], "--data", &data];
     let output = snapshot(&offline_save);
     assert!(stderr(&output).contains("in use"), "the node is running: {output:?}");
     cluster.servers[0].kill();

@@ -32,9 +32,7 @@ pub use self::status::{Status, list, list_page};
 pub use self::trigger::Triggers;
 use self::turns::DueTick;
 use crate::queue::{GroupName, Message, Queue};
-use crate::work::{
-    Failure, Interrupt, SourceRunner, Worker, drained_error, spawn_aborting_on_drop,
-};
+use crate::work::{Failure, Interrupt, SourceRunner, Worker, spawn_aborting_on_drop};
 
 /// Maximum wait for storing how a tick has ended, and for releasing the lock.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -251,4 +249,9 @@ impl Schedule {
     fn key(&self) -> String {
         format!("{KEY_PREFIX}{}", self.name)
     }
+}
+
+/// Returns the error of a call that only an error ends.
+fn drained_error() -> Error {
+    Error::new(ErrorKind::Aborted, "an operator has drained this worker")
 }

@@ -23,8 +23,6 @@ pub use ending::{Concluder, Conclusion, Verdict};
 pub use failure::{Failure, FailureAction};
 pub use interrupt::{Ending, Interrupt};
 pub use outputs::Outputs;
-#[cfg(feature = "schedules")]
-pub(crate) use run::drained_error;
 #[cfg(any(feature = "jobs", feature = "schedules"))]
 pub(crate) use run::{AttemptEnd, AttemptLimits, SourceRunner, spawn_aborting_on_drop};
 pub use slots::Slots;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use althing_client::Client;
 use althing_engine_api::support::planted::{Bug, planted};
-use althing_engine_api::{Error, ErrorKind, clock};
+use althing_engine_api::{Error, clock};
 use futures_util::future::FusedFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
@@ -248,9 +248,4 @@ pub(crate) fn spawn_aborting_on_drop(
         // A destructor of the handler has panicked, or the runtime ends. The work has gone back.
         task.await.unwrap_or(Ok(()))
     }
-}
-
-/// Returns the error of a call that only an error ends.
-pub(crate) fn drained_error() -> Error {
-    Error::new(ErrorKind::Aborted, "an operator has drained this worker")
 }

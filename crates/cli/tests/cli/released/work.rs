@@ -113,7 +113,9 @@ impl Stored {
         self.assert_all_done("bulk", 150);
 
         if self.release.is_since("595b72c4") {
-            assert!(!feed(&mut self.command("queue receive paused"), b"").status.success());
+            assert!(
+                !feed(&mut self.command("queue receive paused --wait 200ms"), b"").status.success()
+            );
             assert_eq!(self.json("queue policy paused")["attempts"], 7);
             self.prints("queue resume paused");
             assert_eq!(self.prints("queue receive paused --wait 1m"), "waits\n");
@@ -126,7 +128,9 @@ impl Stored {
     }
 
     fn finish_job(&self) {
-        assert_eq!(self.json("job retry old"), json!({ "retried": 1 }));
+        // The crash can precede the record of the failure. Then that task is still held too.
+        let failed = self.json("job list")["jobs"][0]["failed"].clone();
+        assert_eq!(self.json("job retry old"), json!({ "retried": failed }));
         let worker = feed(self.command("work --only old --until-done").env("FIXED", "1"), b"");
         assert!(worker.status.success(), "{worker:?}");
 
