@@ -34,7 +34,7 @@ async fn a_takeover_waits_for_an_uncommitted_renewal() {
     let althing = connect(&deployment.url()).await;
     for statement in [
         "CALL althing_grant(1, 3000000)",
-        "CALL althing_enter('lock', 'lock', 'c', 1, false, 1, true, '')",
+        "CALL althing_enter_3('lock', 'lock', 'c', 1, false, 1, true, '')",
         "START TRANSACTION",
         "CALL althing_renew(1, 60000000)",
     ] {
@@ -71,7 +71,7 @@ async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
     let guard = althing.lock("held").acquire().await.expect("the lock is free");
     for statement in [
         "CALL althing_grant(1, 2000000)",
-        "CALL althing_enter('lock', 'lock', 'c', 1, false, 1, true, '')",
+        "CALL althing_enter_3('lock', 'lock', 'c', 1, false, 1, true, '')",
     ] {
         administrator.query_drop(statement).await.expect("the procedures are there");
     }
@@ -131,7 +131,8 @@ async fn a_waiter_learns_its_queue_position() {
     let _althing = connect(&deployment.url()).await;
     administrator.query_drop("CALL althing_grant(1, 60000000)").await.expect("a lease");
     for claim in 0..3 {
-        let enter = format!("CALL althing_enter('lock', 'lock', '{claim}', 1, false, 1, true, '')");
+        let enter =
+            format!("CALL althing_enter_3('lock', 'lock', '{claim}', 1, false, 1, true, '')");
         administrator.query_drop(enter).await.expect("a place");
     }
     let places = "SELECT token FROM althing_places ORDER BY token";
